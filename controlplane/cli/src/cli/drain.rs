@@ -1,15 +1,25 @@
 //! `portolan drain` and `portolan undrain`: move traffic away from a region, cluster or zone, and back.
 
+mod wait;
+
+use std::time::Duration;
+
 use clap::Args;
 use jiff::Timestamp;
+use portolan_core::catalog::what_if::model::Row;
 use portolan_topology::duration::DurationText;
 use portolan_topology::names::ServiceId;
 use portolan_topology::policy::Scope;
 use serde_json::{Map, Value, json};
 
-use super::Failure;
+use super::admin_client::{At, Parameters, request};
 use super::overrides::Write;
 use super::policy::written;
+use super::what_if::render::names;
+use super::{Failure, output, what_if};
+
+/// How long a prediction may delay a drain.
+const PREDICTION_LIMIT: Duration = Duration::from_secs(5);
 
 /// Move traffic away from a region, cluster or zone
 #[derive(Debug, Args)]
@@ -49,6 +59,15 @@ pub(super) struct Drain {
     /// Drain even if a service has no other ready endpoints
     #[arg(long)]
     force: bool,
+    /// Wait until load reports show that the scope is drained
+    #[arg(long, conflicts_with_all = ["local", "dry_run"])]
+    wait: bool,
+    /// Also stop waiting if only open calls remain, or some clients or clusters are not measured
+    #[arg(long, requires = "wait")]
+    accept_unknown: bool,
+    /// How long to wait before failing. The drain stays in effect [default: 10m after the ramp ends]
+    #[arg(long, value_name = "DURATION", requires = "wait")]
+    timeout: Option<DurationText>,
     #[command(flatten)]
     write: Write,
 }
@@ -74,8 +93,15 @@ impl Drain {
         if self.local {
             return self.write.begin("drains", self.duration, &self.spec());
         }
+        if let Some(warning) = immovable(&self.write.at, &self.scope, &self.services)? {
+            output::error(&format!("warning: {warning}"));
+        }
         let answer = self.write.at.post("/api/v1/drains", self.write.parameters(), self.spec().to_string())?;
-        written(&answer, self.write.output.format)
+        written(&answer, self.write.output.format)?;
+        if self.wait {
+            wait::until_drained(&self, &answer)?;
+        }
+        Ok(())
     }
 
     /// The Drain's `spec`, with only the fields that were given. The control plane applies the defaults.
@@ -94,6 +120,27 @@ impl Drain {
         let given = given.into_iter().filter_map(|(field, value)| Some((field.to_owned(), value?)));
         Value::Object(given.collect::<Map<_, _>>())
     }
+}
+
+/// Names the services whose calls are predicted to stay in `scope`.
+pub(super) fn immovable(at: &At, scope: &Scope, services: &[ServiceId]) -> anyhow::Result<Option<String>> {
+    let stays =
+        |rows: &[Row]| rows.iter().any(|row| scope.contains(&row.locality) && row.after.requests_per_second > 1e-3);
+    // Errors are left to the write, which explains them.
+    let predict = async |detail: bool| {
+        let question = Parameters::default().with("drain", Some(scope)).with("services", what_if::list(services));
+        let question = request(hyper::Method::GET, what_if::PATH, question.flag("detail", detail), Default::default());
+        what_if::parse(&at.answered(question.ok()?).await.ok()?, at).ok()?.cases.pop()
+    };
+    let warning = async {
+        predict(false).await.filter(|case| stays(&case.localities))?;
+        let case = predict(true).await?;
+        let staying = names(case.services.iter().filter(|it| stays(&it.localities)).map(|it| &it.service))?;
+        Some(format!("calls to {staying} cannot leave {scope}; see `portolan what-if --drain {scope}`"))
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let warning = runtime.block_on(async { tokio::time::timeout(PREDICTION_LIMIT, warning).await });
+    Ok(warning.unwrap_or_else(|_| Some("the prediction of calls that cannot move timed out".to_owned())))
 }
 
 impl Undrain {

@@ -139,8 +139,10 @@ impl Drill {
         }
         let Self { scope, duration, steps, abort_if_errors, lease, .. } = self;
         let services = names(&self.services).unwrap_or_else(|| "all services".to_owned());
+        let staying = super::drain::immovable(&self.at, scope, &self.services)?;
+        let staying = staying.map(|warning| format!("Warning: {warning}.\n")).unwrap_or_default();
         let plan = format!(
-            "{shown}\nThis drains {scope} for {duration} ({services}; steps: {steps}), for the clients of every cluster.\n\
+            "{shown}\n{staying}This drains {scope} for {duration} ({services}; steps: {steps}), for the clients of every cluster.\n\
              It aborts on {} more errors, on overload, on missing load reports and on Ctrl-C.\n\
              If this command is killed, the drain ends within {lease}.\n",
             monitor::percent(*abort_if_errors),

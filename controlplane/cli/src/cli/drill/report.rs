@@ -15,7 +15,7 @@ use crate::cli::format::table;
 use crate::report::html::{self, Check};
 use crate::report::svg::{Frame, escape, round_up};
 
-/// The scope counts as drained if it keeps at most this fraction of its traffic, in addition to what was predicted.
+/// The fraction of its traffic that the scope may keep in load summaries, which lag. Older clusters send nothing else.
 const LEFTOVER: f64 = 0.05;
 /// About this many points fit a plot.
 const POINTS: u32 = 200;
@@ -84,7 +84,7 @@ impl Report {
         let (scope, samples) = (&drill.scope, &run.monitor.samples);
         let rates = predicted.localities.iter().map(|row| (row.locality.clone(), row.after.requests_per_second));
         let predicted = Sample { destinations: rates.collect(), ..Sample::default() };
-        let expectations = checks(drill, &predicted, run);
+        let expectations = checks(drill, run);
         let integral = |rate: fn(&Sample) -> f64| {
             let parts = samples.windows(2).map(|pair| rate(&pair[1]) * (pair[1].at - pair[0].at).as_secs_f64());
             parts.sum::<f64>().round() as u64
@@ -216,7 +216,7 @@ fn steps(scope: &Scope, run: &Run) -> Vec<Step> {
     run.steps.iter().enumerate().map(step).collect()
 }
 
-fn checks(drill: &Drill, predicted: &Sample, run: &Run) -> Vec<Check> {
+fn checks(drill: &Drill, run: &Run) -> Vec<Check> {
     let Drill { scope, duration, abort_if_errors, .. } = drill;
     let mut checks = Vec::new();
     let mut check = |name: &str, (held, measured): (bool, String), wanted: String| {
@@ -239,13 +239,13 @@ fn checks(drill: &Drill, predicted: &Sample, run: &Run) -> Vec<Check> {
     let share = |sample: Option<&Sample>| sample.map_or(0.0, |sample| sample.share(scope));
     let gets = |share: f64| format!("{scope} gets {} of the calls", percent(share));
     let before = share(run.monitor.baseline.as_ref());
-    let (left, allowed) = (share(run.drained.as_ref()), predicted.share(scope) + LEFTOVER * before);
+    let (left, allowed) = (share(run.drained.as_ref()), LEFTOVER * before);
     let drained = match &run.abort {
         Some(Abort::Other(reason)) => (false, reason.clone()),
         Some(_) => (false, "aborted".to_owned()),
-        None => (left <= allowed, gets(left)),
+        None => run.staying.clone().map_or((left <= allowed, gets(left)), |staying| (false, staying)),
     };
-    check("drained", drained, format!("at most {} after {duration}", percent(allowed)));
+    check("drained", drained, format!("no calls after {duration}"));
     let back = share(run.monitor.samples.last());
     match &run.unrestored {
         None if run.awaited_return => {

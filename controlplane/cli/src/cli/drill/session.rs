@@ -26,6 +26,8 @@ const WRITE_LIMIT: Duration = Duration::from_secs(15);
 /// How often utilization is checked, and how long the check may keep failing before the drill aborts.
 const OVERLOAD_EVERY: Duration = Duration::from_secs(3);
 const OVERLOAD_LIMIT: Duration = Duration::from_secs(30);
+/// How much longer the drain is held while its status shows calls, because that covers the last 10 s.
+const OVERTIME: Duration = Duration::from_secs(15);
 /// The number of samples before the drain. Every replica has been counted by the last.
 const BASELINE_SAMPLES: usize = 3;
 /// Traffic has returned once the scope has this much of its former share.
@@ -39,6 +41,8 @@ pub(super) struct Run {
     pub(super) abort: Option<Abort>,
     /// The last sample before the restore.
     pub(super) drained: Option<Sample>,
+    /// The calls that the Drain's status still showed at the end.
+    pub(super) staying: Option<String>,
     /// Why the drain could not be deleted.
     pub(super) unrestored: Option<String>,
     /// Whether the command waited for the traffic to return.
@@ -74,6 +78,7 @@ pub(super) async fn run(drill: &Drill, predicted: &Case) -> anyhow::Result<Run> 
         steps: Vec::new(),
         abort: None,
         drained: None,
+        staying: None,
         unrestored: None,
         awaited_return: false,
         utilization: None,
@@ -135,7 +140,34 @@ impl Session<'_> {
             let until = begun + if step == *steps { duration.0 } else { length * step };
             self.hold(percent, length, until, || false).await?;
         }
-        Ok(())
+        if !self.calls_stay().await {
+            return Ok(());
+        }
+        let left = async {
+            while self.calls_stay().await {
+                sleep(POLL).await;
+            }
+        };
+        tokio::select! {
+            () = left => Ok(()),
+            held = self.hold(100, length, Instant::now() + OVERTIME, || false) => held,
+        }
+    }
+
+    /// Reads and records whether the Drain's status shows calls in the scope.
+    async fn calls_stay(&self) -> bool {
+        let path = "/api/v1/policies/Drain/portolan-drill";
+        let staying = match ask(self.drill, Method::GET, path, Parameters::default(), Vec::new(), READ_LIMIT).await {
+            Ok(drain) => drain["status"]["remainingRequestsPerSecond"].as_u64().filter(|rate| *rate > 0).map(|rate| {
+                let mut conditions = drain["status"]["conditions"].as_array().into_iter().flatten();
+                let why = conditions.find(|it| it["type"] == "Drained").and_then(|it| it["message"].as_str());
+                format!("{rate} calls/s stay{}", why.map(|why| format!(": {why}")).unwrap_or_default())
+            }),
+            Err(error) => Some(format!("cannot read the drain: {error:#}")),
+        };
+        let mut run = self.run.borrow_mut();
+        run.staying = staying;
+        run.staying.is_some()
     }
 
     /// Keeps `drained` percent of the scope drained until `until`, or until `done`.
