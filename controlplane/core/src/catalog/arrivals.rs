@@ -8,6 +8,7 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use portolan_federation::model::RemoteList;
@@ -29,8 +30,11 @@ const SHORTEST_STEP: Duration = Duration::from_secs(1);
 /// The endpoints that were added while this control plane was watching their list.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Arrivals {
-    ports: HashMap<ServicePort, HashMap<(ClusterName, SocketAddr), Arrival>>,
+    /// Clones share them, and a change then copies only pointers.
+    ports: Arc<HashMap<ServicePort, Arc<OfPort>>>,
 }
+
+type OfPort = HashMap<(ClusterName, SocketAddr), Arrival>;
 
 /// When an endpoint became ready for the first time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -89,7 +93,8 @@ impl Arrivals {
             all(new).map(|endpoint| (endpoint.address, endpoint.health)).collect();
         let before: HashMap<SocketAddr, Health> =
             all(old).map(|endpoint| (endpoint.address, endpoint.health)).collect();
-        let arrivals = self.ports.entry(port.clone()).or_default();
+        let ports = Arc::make_mut(&mut self.ports);
+        let arrivals = Arc::make_mut(ports.entry(port.clone()).or_default());
         arrivals.retain(|(of, address), arrival| {
             let old = matches!(arrival, Arrival::At(at) if now.saturating_sub(*at) > REMEMBERED);
             of != cluster || (listed.contains_key(address) && !old)
@@ -104,7 +109,7 @@ impl Arrivals {
             }
         }
         if arrivals.is_empty() {
-            self.ports.remove(&port);
+            ports.remove(&port);
         }
     }
 

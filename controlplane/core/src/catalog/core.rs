@@ -1,6 +1,7 @@
 //! The catalog's state machine: subscribed queries, their plans, and which services to replan after a change. Pure and
 //! synchronous: the caller passes in snapshots and time, and answers are published on `watch` channels.
 
+mod excerpt;
 mod reconcile;
 
 use std::cell::OnceCell;
@@ -442,7 +443,7 @@ impl Core {
     /// The addresses that are listed in two localities of some plan.
     pub(super) fn duplicates(&self) -> BTreeMap<ServiceId, BTreeSet<Duplicate>> {
         let mut duplicates: BTreeMap<ServiceId, BTreeSet<Duplicate>> = BTreeMap::new();
-        for (key, planned) in self.plans.iter().filter(|(_, planned)| !planned.duplicates.is_empty()) {
+        for (key, planned) in self.plans.with_duplicates() {
             duplicates.entry(key.service.clone()).or_default().extend(planned.duplicates.iter().cloned());
         }
         duplicates

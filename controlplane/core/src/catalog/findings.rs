@@ -51,20 +51,21 @@ pub struct Controls {
     pub overrides: Arc<Active>,
 }
 
-/// The findings of all clusters, including this one.
+/// The findings of all clusters, including this one. Clones share them, and a change then copies only pointers.
 #[derive(Debug, Clone, Default)]
-pub struct AllFindings(BTreeMap<ServiceId, BTreeMap<ClusterName, Findings>>);
+pub struct AllFindings(Arc<BTreeMap<ServiceId, Arc<BTreeMap<ClusterName, Findings>>>>);
 
 impl AllFindings {
     /// Replaces a cluster's findings, and returns whether they differ.
     pub(super) fn set(&mut self, cluster: ClusterName, service: &ServiceId, findings: Findings) -> bool {
-        let clusters = self.0.entry(service.clone()).or_default();
+        let services = Arc::make_mut(&mut self.0);
+        let clusters = Arc::make_mut(services.entry(service.clone()).or_default());
         let before = clusters.remove(&cluster).unwrap_or_default();
         let differs = before != findings;
         if findings != Findings::default() {
             clusters.insert(cluster, findings);
         } else if clusters.is_empty() {
-            self.0.remove(service);
+            services.remove(service);
         }
         differs
     }
@@ -80,7 +81,8 @@ impl AllFindings {
         service: &ServiceId,
     ) -> impl Iterator<Item = (&'a ClusterName, &'a Findings)> + use<'a> {
         let failed = |name| inputs.remote.clusters.get(name).is_some_and(|it| it.liveness == Liveness::Failed);
-        self.0.get(service).into_iter().flatten().filter(move |(name, _)| **name == inputs.cluster || !failed(*name))
+        let clusters = self.0.get(service).into_iter().flat_map(|clusters| clusters.iter());
+        clusters.filter(move |(name, _)| **name == inputs.cluster || !failed(*name))
     }
 
     /// Whether the clients of some cluster have called `port`.

@@ -1,4 +1,6 @@
 //! Drives the catalog: reads the input streams, runs its timers, and persists plans.
+//!
+//! Readers hold the lock only to take a snapshot, or an excerpt of one service, and compute without it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Deref, DerefMut};
@@ -164,13 +166,17 @@ impl LiveCatalog {
     /// Explains the plan that is or would be served for `query`. `None` if the name does not resolve.
     #[must_use]
     pub fn explain(&self, query: &Query) -> Option<Explanation> {
-        self.lock().explain(query, self.clock.now())
+        let now = self.clock.now();
+        let excerpt = self.lock().excerpt_for(query, now)?;
+        excerpt.explain(query, now)
     }
 
     /// The port and the available endpoints for `query`. `None` if the name does not resolve.
     #[must_use]
     pub fn endpoints(&self, query: &Query) -> Option<Listed> {
-        self.lock().endpoints(query, self.clock.now())
+        let now = self.clock.now();
+        let excerpt = self.lock().excerpt_for(query, now)?;
+        excerpt.endpoints(query, now)
     }
 
     /// The addresses that are listed in two localities, by service.
@@ -197,11 +203,19 @@ impl LiveCatalog {
         self.core.lock().repairs
     }
 
-    /// The snapshots that answers are made from.
+    /// The snapshots that answers are made from. While they are held, the first change of a remote cluster copies that
+    /// cluster's services.
     #[must_use]
     #[doc(hidden)]
     pub fn snapshot(&self) -> Inputs {
         self.lock().inputs().clone()
+    }
+
+    /// Like [`LiveCatalog::snapshot`], with only `service` in the remote state, so that no cluster is copied.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn snapshot_of(&self, service: &ServiceId) -> Inputs {
+        self.lock().inputs_of(service)
     }
 
     /// Replaces the findings of clusters, and replans the services whose findings changed.
@@ -239,13 +253,16 @@ impl LiveCatalog {
     /// The figures behind the plan of `key`.
     #[doc(hidden)]
     pub fn basis(&self, key: &PlanKey) -> Basis {
-        self.lock().basis(key, self.clock.now())
+        let now = self.clock.now();
+        let excerpt = self.lock().excerpt(key, now);
+        excerpt.basis(key, now)
     }
 
     /// Demand and capacity by service and cluster.
     #[doc(hidden)]
     pub fn usages(&self) -> Usages {
-        self.lock().planner.usages(self.clock.now())
+        let (planner, now) = self.planner();
+        planner.usages(now)
     }
 
     /// The lists that plans need, with the regions to fetch them from.
@@ -254,13 +271,14 @@ impl LiveCatalog {
         self.core.lock().plans.wanted_from()
     }
 
-    /// Reads the inputs without keeping them, which would make the next change copy them.
+    /// Reads the inputs without keeping them, which would make the next change copy them. Planning waits meanwhile, so
+    /// `read` must not pass over all services.
     #[doc(hidden)]
     pub fn with_inputs<R>(&self, read: impl FnOnce(&Inputs) -> R) -> R {
         read(self.lock().inputs())
     }
 
-    /// A copy of everything that plans are made from, and the catalog's time.
+    /// A snapshot of everything that plans are made from, and the catalog's time.
     #[doc(hidden)]
     pub fn planner(&self) -> (Planner, Duration) {
         (self.lock().planner.clone(), self.clock.now())

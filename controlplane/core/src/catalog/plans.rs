@@ -1,5 +1,5 @@
-//! The plans in effect, with two indexes: the remote endpoint lists that they need, and their next timers. Both are
-//! updated incrementally, so that a change does not scan all plans. Pure.
+//! The plans in effect, with indexes of the remote endpoint lists that they need, their next timers and their duplicate
+//! addresses. All are updated incrementally, so that a change does not scan all plans. Pure.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -17,6 +17,7 @@ use super::model::ServedService;
 use super::served::NameScope;
 
 /// A plan and the answer that is served from it.
+#[derive(Clone)]
 pub(super) struct Planned {
     /// A hash of the plan that `paced` is moving toward.
     pub(super) target: u64,
@@ -49,6 +50,8 @@ pub(super) struct Plans {
     plans: HashMap<PlanKey, Planned>,
     /// The plans that have a timer, ordered by its deadline.
     wakes: BTreeSet<(Duration, PlanKey)>,
+    /// The plans that have duplicate addresses.
+    with_duplicates: HashSet<PlanKey>,
     /// The lists that plans need: since when, and from which regions.
     needed: HashMap<ServicePort, (Duration, Selection<RegionName>)>,
     /// The needed lists as published to the tasks that fetch them, without and with their regions.
@@ -65,6 +68,7 @@ impl Plans {
             cluster,
             plans: HashMap::new(),
             wakes: BTreeSet::new(),
+            with_duplicates: HashSet::new(),
             needed: HashMap::new(),
             wanted_from: watch::Sender::default(),
             wanted: watch::Sender::default(),
@@ -78,6 +82,10 @@ impl Plans {
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (&PlanKey, &Planned)> {
         self.plans.iter()
+    }
+
+    pub(super) fn with_duplicates(&self) -> impl Iterator<Item = (&PlanKey, &Planned)> {
+        self.with_duplicates.iter().filter_map(|key| self.plans.get_key_value(key))
     }
 
     /// The lists that plans need: the watched ports, as far as their numbers are known.
@@ -106,6 +114,11 @@ impl Plans {
             if regions.add(&planned.regions) {
                 self.unpublished.push(list);
             }
+        }
+        if planned.duplicates.is_empty() {
+            self.with_duplicates.remove(&key);
+        } else {
+            self.with_duplicates.insert(key.clone());
         }
         let wake = planned.wake;
         let before = self.plans.insert(key.clone(), planned).and_then(|before| before.wake);
@@ -151,6 +164,7 @@ impl Plans {
     pub(super) fn take_unused(&mut self, used: &HashSet<PlanKey>) -> Vec<(PlanKey, Planned)> {
         let unused = self.plans.extract_if(|key, _| !used.contains(key)).collect();
         self.wakes.retain(|(_, key)| used.contains(key));
+        self.with_duplicates.retain(|key| used.contains(key));
         let mut needed = Wanted::new();
         for (key, planned) in &self.plans {
             for list in needed_lists(&self.cluster, key, planned) {

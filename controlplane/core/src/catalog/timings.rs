@@ -1,7 +1,6 @@
 //! The latency histograms of `/metrics`, and the start times of the changes that are on their way to clients.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -24,7 +23,6 @@ pub struct Timings {
     pub propagation: Histogram,
     /// Policy writes that Raft committed.
     pub commit: Histogram,
-    passes: AtomicU64,
     origins: Mutex<Origins>,
 }
 
@@ -40,16 +38,11 @@ impl Default for Timings {
     fn default() -> Self {
         let [planning, propagation, commit] = [BUCKETS; 3].map(Histogram::new);
         let origins = Origins { current: HashMap::new(), previous: HashMap::new(), since: Instant::now() };
-        Self { planning, propagation, commit, passes: AtomicU64::new(0), origins: Mutex::new(origins) }
+        Self { planning, propagation, commit, origins: Mutex::new(origins) }
     }
 }
 
 impl Timings {
-    /// How many passes the planner has made.
-    pub fn passes(&self) -> u64 {
-        self.passes.load(Ordering::Relaxed)
-    }
-
     /// When the input behind the latest change of `service` reached the catalog.
     pub fn origin(&self, service: &ServiceId) -> Option<Instant> {
         let origins = self.origins.lock();
@@ -69,7 +62,6 @@ impl Observer for Timings {
     }
 
     fn planned(&self, took: Duration) {
-        self.passes.fetch_add(1, Ordering::Relaxed);
         self.planning.observe(took.as_secs_f64());
     }
 }

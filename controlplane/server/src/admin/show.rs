@@ -84,7 +84,7 @@ impl Admin {
             },
             clusters: self.clusters(&inputs, &extension),
             unreachable: self.federation.unreachable().into_iter().map(|(name, it)| (name, unreachable(it))).collect(),
-            duplicates: self.totals.duplicates(self.xds.services().timings().passes(), || self.catalog.duplicates()),
+            duplicates: self.catalog.duplicates(),
             gateways: Default::default(),
             gateway_troubles: Default::default(),
             clients: self.xds.clients().len(),
@@ -120,7 +120,7 @@ impl Admin {
     }
 
     pub(super) fn notes(&self, service: &ServiceId) -> Vec<String> {
-        notes::of(&self.catalog.snapshot(), &self.xds.services().details(), service)
+        notes::of(&self.catalog.snapshot_of(service), &self.xds.services().details(), service)
     }
 
     fn certificate(&self) -> CertificateShown {

@@ -1,23 +1,19 @@
 //! Caches the parts of the status that need a pass over all services, so that an idle replica's scrapes need none.
 
 use std::any::Any;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
-use portolan_core::catalog::Duplicate;
-use portolan_topology::names::{ClusterName, ServiceId};
+use portolan_topology::names::ClusterName;
 
 use super::model::ReadyOfTotal;
 
 type Snapshot = Weak<dyn Any + Send + Sync>;
-type Duplicates = BTreeMap<ServiceId, BTreeSet<Duplicate>>;
 
 #[derive(Default)]
 pub(crate) struct Totals {
     endpoints: Mutex<HashMap<ClusterName, (Snapshot, ReadyOfTotal)>>,
-    /// The number of planner passes after which no plan had duplicate addresses.
-    without_duplicates: Mutex<Option<u64>>,
 }
 
 impl Totals {
@@ -37,14 +33,6 @@ impl Totals {
             sum
         })
     }
-
-    /// Calls `find`, unless it found nothing last time and the planner, which alone adds duplicates, has not run since.
-    pub(super) fn duplicates(&self, passes: u64, find: impl FnOnce() -> Duplicates) -> Duplicates {
-        let mut without = self.without_duplicates.lock();
-        let found = if *without == Some(passes) { Duplicates::new() } else { find() };
-        *without = found.is_empty().then_some(passes);
-        found
-    }
 }
 
 #[cfg(test)]
@@ -59,11 +47,5 @@ mod tests {
         assert_eq!(totals.endpoints(&cluster, &snapshot, |_| unreachable!()).ready, 3);
         *Arc::make_mut(&mut snapshot) = 4;
         assert_eq!(totals.endpoints(&cluster, &snapshot, count).ready, 4);
-
-        let some = || Duplicates::from([("a.shop".parse().unwrap(), BTreeSet::new())]);
-        assert_eq!(totals.duplicates(1, Duplicates::new).len(), 0);
-        assert_eq!(totals.duplicates(1, || unreachable!()).len(), 0);
-        assert_eq!(totals.duplicates(2, some).len(), 1);
-        assert_eq!(totals.duplicates(2, Duplicates::new).len(), 0);
     }
 }
