@@ -76,7 +76,8 @@ async fn loads(State(admin): State<Arc<Admin>>, Path(service): Path<String>) -> 
     if admin.catalog.endpoints(&query).is_none() {
         return Err(admin.unknown_service(&service, &query));
     }
-    Ok(Json(super::loads::of(query.service, admin.loads.snapshot())))
+    let snapshot = admin.loads.snapshot_of(&query.service);
+    Ok(Json(super::loads::of(query.service, snapshot)))
 }
 
 pub(super) async fn explain(

@@ -206,6 +206,17 @@ impl LoadStore {
         LoadSnapshot { loads, endpoints }
     }
 
+    /// The part of [`LoadStore::snapshot`] that belongs to `service`. Reports wait for the lock, and it sums no others.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn snapshot_of(&self, service: &ServiceId) -> LoadSnapshot {
+        let (series, now) = (self.series.lock(), self.now());
+        let own = series.iter().filter(|(key, series)| key.service == *service && !series.is_silent(now));
+        let own = own.map(|(key, series)| (key.clone(), series.load(now)));
+        let (loads, endpoints) = own.partition(|(key, _)| key.endpoint.is_none());
+        LoadSnapshot { loads, endpoints }
+    }
+
     /// The number of per-key reports that were stored.
     #[must_use]
     pub fn reports(&self) -> u64 {
