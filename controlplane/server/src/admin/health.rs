@@ -10,10 +10,10 @@ use axum::routing::get;
 use super::Admin;
 
 pub(crate) fn health_router(admin: Arc<Admin>) -> Router {
-    Router::new()
+    // Probes never wait for a turn, and scrapes wait only for each other.
+    super::offload::routes(Router::new().route("/metrics", get(super::metrics::serve)))
         .route("/livez", get(livez))
         .route("/readyz", get(readyz))
-        .route("/metrics", get(super::metrics::serve))
         .with_state(admin)
 }
 

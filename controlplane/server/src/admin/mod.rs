@@ -15,6 +15,7 @@ pub mod liveness;
 mod loads;
 mod metrics;
 pub mod model;
+mod offload;
 mod overrides;
 mod policy;
 mod problems;
@@ -88,8 +89,7 @@ pub(crate) struct Admin {
 
 /// The routes of the admin port.
 pub(crate) fn router(admin: Arc<Admin>) -> Router {
-    health_router(admin.clone())
-        .merge(api::router(admin.clone()))
+    let routes = api::router(admin.clone())
         .merge(dashboard::router(admin.clone()))
         .merge(policy::router(admin.clone()))
         .merge(drain::router(admin.clone()))
@@ -98,5 +98,6 @@ pub(crate) fn router(admin: Arc<Admin>) -> Router {
         .merge(what_if::router(admin.clone()))
         .merge(overrides::router(admin.clone()))
         .merge(recovery::router(admin.clone()))
-        .merge(voters::router(admin))
+        .merge(voters::router(admin.clone()));
+    health_router(admin).merge(offload::routes(routes))
 }
