@@ -7,6 +7,7 @@
     reason = "a benchmark's output is its purpose; it fails loudly"
 )]
 
+mod admin;
 mod clients;
 mod fleet;
 mod rows;
@@ -59,6 +60,8 @@ enum Row {
     Start,
     /// `what-if` for the loss of a region, in three clusters with SIZE services that are called; endpoints change meanwhile
     Whatif,
+    /// Endpoints change in two clusters with SIZE services, without and with polling of every admin route
+    Admin,
 }
 
 /// A figure's name, with its unit, and its value.
@@ -68,7 +71,7 @@ impl Row {
     fn sizes(self) -> &'static [usize] {
         match self {
             Self::Change => &[100, 1000, 10_000],
-            Self::Join | Self::Rest | Self::Policy | Self::Start => &[1000, 10_000],
+            Self::Join | Self::Rest | Self::Policy | Self::Start | Self::Admin => &[1000, 10_000],
             Self::Rejoin => &[300, 3000],
             Self::Demand | Self::Region | Self::Whatif => &[100, 1000],
             Self::Pod => &[500, 5000],
@@ -83,7 +86,7 @@ impl Row {
             (Self::Change, 10_000, "remote_cpu_ms") => Some(2.0 * smallest?[figure].as_f64()?),
             (Self::Change, 10_000, "remote_disk_kb") | (Self::Demand, 1000, "disk_kb_per_s") => Some(50.0),
             (Self::Rejoin, 3000, "longest_wait_ms") | (Self::Check, 256, "ms") => Some(500.0),
-            (Self::Whatif, 1000, "longest_wait_ms") => Some(500.0),
+            (Self::Whatif, 1000, "longest_wait_ms") | (Self::Admin, 10_000, "polled_max_ms") => Some(500.0),
             (Self::Whatif, 1000, "ms") => Some(2000.0),
             (Self::Rest, 1000, "disk_kb_per_s") => Some(10.0),
             (Self::Demand, 1000, "cpu_percent") | (Self::Pod, 5000, "wan_kb") => Some(5.0),

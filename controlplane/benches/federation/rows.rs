@@ -1,12 +1,15 @@
 //! The measurements. Every service has ten pods in three zones.
 
+use std::cell::Cell;
 use std::fmt::Write;
 use std::path::Path;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use futures::future::join_all;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use crate::admin::Pollers;
 use crate::clients::Clients;
 use crate::fleet::{Fleet, PODS, Plane, Usage, ZONES, address, service};
 use crate::{Figures, Row};
@@ -26,6 +29,7 @@ pub(crate) async fn measure(row: Row, program: &Path, size: usize) -> Figures {
         Row::Region => region(Fleet::new(program, &[0, size, size]).await, size).await,
         Row::Start => start(Fleet::new(program, &[size; 5]).await, size).await,
         Row::Whatif => what_if(Fleet::new(program, &[size; 3]).await, size).await,
+        Row::Admin => admin(Fleet::new(program, &[size; 2]).await, size).await,
     }
 }
 
@@ -124,21 +128,57 @@ async fn rejoin(fleet: Fleet, size: usize) -> Figures {
 
 /// Keeps replacing a pod of the second cluster until `during` ends. Returns the longest propagation delay to clients.
 async fn longest_wait(fleet: &Fleet, clients: &Clients, during: impl Future<Output = ()>) -> Duration {
-    let mut longest = Duration::ZERO;
+    waits(fleet, clients, 1, |_| PODS, during).await.pop().unwrap_or_default()
+}
+
+/// Like [`longest_wait`], from generation `first` on, with the number of `pods` of each. Returns all delays, sorted.
+async fn waits(
+    fleet: &Fleet,
+    clients: &Clients,
+    first: usize,
+    pods: fn(usize) -> usize,
+    during: impl Future<Output = ()>,
+) -> Vec<Duration> {
+    let (mut waits, ended) = (Vec::new(), Cell::new(false));
+    // The change that is under way at the end counts too, because it may be the slowest.
     let changes = async {
-        for generation in 1.. {
+        for generation in (first..).take_while(|_| !ended.get()) {
             let began = Instant::now();
-            fleet.write(1, 0, PODS, generation);
+            fleet.write(1, 0, pods(generation), generation);
             clients.have(0, address(1, 0, 0, generation)).await;
-            longest = longest.max(began.elapsed());
+            waits.push(began.elapsed());
             sleep(SECOND / 20).await;
         }
     };
-    tokio::select! {
-        () = changes => {}
-        () = during => {}
-    }
-    longest
+    tokio::join!(changes, during.map(|()| ended.set(true)));
+    waits.sort();
+    waits
+}
+
+/// A tenth of the services are watched and called. Each change also alters the number of pods, and so the gossiped state,
+/// which is the most expensive to change while a reader holds it.
+async fn admin(fleet: Fleet, size: usize) -> Figures {
+    const PHASE: Duration = Duration::from_secs(5);
+    let planes = fleet.start_all().await;
+    let clients = watch(&planes[0], size.div_ceil(10), 2, 10.0).await;
+    Clients::start(&planes[0], size - 1..size, 1, 0.0).await.have(size - 1, address(1, size - 1, 0, 0)).await;
+    sleep(PHASE).await;
+    let median_and_max = async |first| {
+        let waits = waits(&fleet, &clients, first, |generation| PODS + generation % 2, sleep(PHASE)).await;
+        (ms(waits[waits.len() / 2]), ms(waits[waits.len() - 1]))
+    };
+    let quiet = median_and_max(1).await;
+    let pollers = Pollers::start(planes[0].admin);
+    let polled = median_and_max(1000).await;
+    vec![
+        ("quiet_median_ms", quiet.0),
+        ("quiet_max_ms", quiet.1),
+        ("polled_median_ms", polled.0),
+        ("polled_max_ms", polled.1),
+        ("median_ratio", polled.0 / quiet.0),
+        ("max_ratio", polled.1 / quiet.1),
+        ("answers", pollers.stop().await as f64),
+    ]
 }
 
 async fn what_if(fleet: Fleet, size: usize) -> Figures {
@@ -148,14 +188,16 @@ async fn what_if(fleet: Fleet, size: usize) -> Figures {
     // Services without demand are cheaper to predict.
     sleep(15 * SECOND).await;
     let (address, began) = (format!("--address={}", planes[0].admin), Instant::now());
+    let mut took = Duration::ZERO;
     let questions = async {
         for _ in 0..RUNS {
             let output = fleet.command().args(["what-if", "--lose=region=r1", &address]).output().await.unwrap();
             assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         }
+        took = began.elapsed();
     };
     let longest = longest_wait(&fleet, &clients[0], questions).await;
-    vec![("ms", ms(began.elapsed() / RUNS)), ("longest_wait_ms", ms(longest))]
+    vec![("ms", ms(took / RUNS)), ("longest_wait_ms", ms(longest))]
 }
 
 async fn steady(fleet: Fleet, size: usize, rate: f64) -> Figures {
