@@ -247,6 +247,17 @@ impl LoadStore {
         (state, now)
     }
 
+    /// The part of [`LoadStore::snapshot`] that belongs to `service`. Reports wait for the lock, and it sums no others.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn snapshot_of(&self, service: &ServiceId) -> LoadSnapshot {
+        let (state, now) = self.current();
+        let own = state.series.iter().filter(|(key, _)| key.service == *service);
+        let own = own.map(|(key, series)| (key.clone(), series.load(now)));
+        let (loads, endpoints) = own.partition(|(key, _)| key.endpoint.is_none());
+        LoadSnapshot { loads, endpoints }
+    }
+
     /// The number of per-key reports that were stored.
     #[must_use]
     pub fn reports(&self) -> u64 {
