@@ -4,6 +4,9 @@
 //! A *topic* is one catalog query and all resources built from its result and from the service's routes. A change to
 //! either costs one build per resource that it may affect, and one call per watcher of the resources that changed.
 
+#[doc(hidden)]
+pub mod unserved;
+
 use std::collections::{BTreeMap, HashMap};
 use std::future::poll_fn;
 use std::ops::Bound;
@@ -16,7 +19,7 @@ use portolan_core::catalog::details::Details;
 use portolan_core::catalog::model::{Answers, Served};
 use portolan_core::catalog::served::{Catalog, Query};
 use portolan_core::catalog::timings::Timings;
-use portolan_core::gateway::plan::ServiceRoutes;
+use portolan_core::gateway::plan::{Backend, ServiceRoutes};
 use portolan_core::tasks::Tasks;
 use portolan_topology::names::{ClusterName, Locality, ServiceId};
 use tokio::sync::{Notify, watch};
@@ -44,6 +47,12 @@ pub trait Watcher: Send + Sync + 'static {
         let _ = origin;
         self.changed(kind, name, lookup);
     }
+
+    /// Whether its subscription to the endpoints of `backend` shows that it may call them.
+    #[doc(hidden)]
+    fn calls(&self, _backend: &Backend) -> bool {
+        true
+    }
 }
 
 /// Encoded resources by kind, name, client locality and client class. Clones share the cache.
@@ -55,6 +64,7 @@ pub struct ResourceCache {
 struct Shared {
     catalog: Arc<dyn Catalog>,
     topics: Mutex<HashMap<Query, Arc<Topic>>>,
+    suspects: unserved::Suspects,
     routes: Mutex<RoutesKnown>,
     /// The cluster's DNS domain.
     domain: Mutex<Arc<str>>,
@@ -165,6 +175,7 @@ impl ResourceCache {
         let shared = Shared {
             catalog,
             topics: Mutex::default(),
+            suspects: unserved::Suspects::default(),
             routes: Mutex::new(RoutesKnown::Of(None, BTreeMap::new())),
             domain: Mutex::new("cluster.local".into()),
             details: Mutex::default(),
@@ -355,6 +366,7 @@ impl Topic {
         let routes = cache.routes.lock().of(&self.query);
         let follower =
             cache.tasks.spawn_finite("xDS resource cache", follow(Arc::downgrade(self), slot, self.rerouted.clone()));
+        cache.suspects.update(&self.query, &latest, &routes);
         Source { latest, routes, _follower: follower }
     }
 
@@ -371,6 +383,7 @@ impl Topic {
             *origin = None;
         }
         let same_routes = std::mem::replace(&mut source.routes, routes) == source.routes;
+        cache.suspects.update(&self.query, &source.latest, &source.routes);
         for (key, resource) in resources.iter_mut() {
             let same = is_unchanged(key.kind, &before, &source.latest) && (same_routes || key.kind != Kind::Rds);
             if same && resource.parsed.host.is_none() {
@@ -487,6 +500,7 @@ impl Drop for Watch {
         if state.resources.is_empty() && !state.closed {
             state.closed = true;
             state.source = None;
+            cache.suspects.remove(&self.topic.query);
             topics.remove(&self.topic.query);
         }
     }

@@ -6,6 +6,7 @@ use std::task::Waker;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use portolan_core::gateway::plan::Backend;
 use tokio::time::Instant;
 
 use crate::resources::cache::Watcher;
@@ -97,6 +98,19 @@ struct State {
     waker: Option<Waker>,
     /// Since when a change or a response has been waiting for the client to read.
     owed_since: Option<Instant>,
+    routing: Routing,
+}
+
+/// What decides which of its subscribed endpoints a client calls.
+#[derive(Debug, Default)]
+pub(super) enum Routing {
+    /// Its own configuration, so it may call any of them.
+    #[default]
+    Own,
+    /// The routes of services. It may stay subscribed to a backend for minutes after that has lost its weight.
+    Services,
+    /// The routes of its gateway, once they are known. It also subscribes to backends without weight.
+    Gateway(Option<Arc<GatewayResources>>),
 }
 
 impl State {
@@ -107,6 +121,10 @@ impl State {
 }
 
 impl Inbox {
+    pub(super) fn set_routing(&self, routing: Routing) {
+        self.state.lock().routing = routing;
+    }
+
     /// Takes the pending changes, and registers `waker` for the next one.
     pub(super) fn take(&self, waker: &Waker) -> Heard {
         let mut state = self.state.lock();
@@ -151,6 +169,14 @@ impl Inbox {
 }
 
 impl Watcher for Inbox {
+    fn calls(&self, backend: &Backend) -> bool {
+        match &self.state.lock().routing {
+            Routing::Own => true,
+            Routing::Services | Routing::Gateway(None) => false,
+            Routing::Gateway(Some(gateway)) => gateway.weighted.contains(backend),
+        }
+    }
+
     fn changed(&self, kind: Kind, name: &Arc<str>, lookup: Lookup) {
         self.changed_since(kind, name, lookup, None);
     }

@@ -19,7 +19,7 @@ use tracing::{debug, warn};
 
 use super::clients::{ClientState, Identity, Peer, Registered, TypeStatuses};
 use super::counters::count;
-use super::inbox::{Heard, Inbox};
+use super::inbox::{Heard, Inbox, Routing};
 use super::membership::{Joined, Membership};
 use super::open::OpenStream;
 use super::protocol::holding::Holding;
@@ -394,6 +394,9 @@ impl<V: Wire> State<V> {
             let (lookup, watch) = self.shared.cache.watch_in(wanted, self.namespace.as_deref(), &self.watcher);
             self.protocol.update(kind, &name, lookup);
             if let Some(watch) = watch {
+                if kind == Kind::Rds && self.membership.is_none() {
+                    self.inbox.set_routing(Routing::Services);
+                }
                 let subscribed = (kind == Kind::Eds).then(|| self.shared.subscribers.add(self.client, name.clone()));
                 let watched = Some((watch, subscribed));
                 self.name_bytes += resource_bytes(watched.as_ref());
@@ -404,7 +407,9 @@ impl<V: Wire> State<V> {
 
     /// Applies the gateway's current resources to the client's subscriptions.
     fn follow_gateway(&mut self) {
-        let Some(resources) = self.membership.as_ref().and_then(Joined::resources) else { return };
+        let Some(resources) = self.membership.as_ref().map(Joined::resources) else { return };
+        self.inbox.set_routing(Routing::Gateway(resources.clone()));
+        let Some(resources) = resources else { return };
         for kind in Kind::ALL.into_iter().filter(|kind| kind.is_complete()) {
             let members = resources.members(kind);
             let changes = match kind {

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use portolan_core::gateway::objects::ObjectName;
-use portolan_core::gateway::plan::{Backend, GatewayPlan, PortPlan, Site, Upstream};
+use portolan_core::gateway::plan::{Action, Backend, GatewayPlan, PortPlan, Site, Upstream};
 use portolan_topology::policy::EffectivePolicy;
 use prost::Message;
 
@@ -29,6 +29,8 @@ pub struct GatewayResources {
     own: BTreeMap<(Kind, Arc<str>), Lookup>,
     /// The clusters that its routes lead to.
     clusters: BTreeSet<Arc<str>>,
+    /// The backends that its routes give a weight.
+    pub(crate) weighted: BTreeSet<Backend>,
 }
 
 impl GatewayResources {
@@ -59,6 +61,11 @@ impl GatewayResources {
             resources.add(Kind::Sds, &name, &secret::secret(&name, certificate));
         }
         resources.clusters = plan.upstreams().into_iter().map(|upstream| cluster_name(upstream).into()).collect();
+        for route in plan.ports.values().flat_map(PortPlan::sites).flat_map(|site| site.hosts.values().flatten()) {
+            let Action::Forward(forward) = &route.action else { continue };
+            let weighted = forward.shares.iter().filter(|share| share.weight > 0);
+            resources.weighted.extend(weighted.filter_map(|share| Some(share.upstream.as_ref()?.backend.clone())));
+        }
         resources
     }
 

@@ -51,7 +51,7 @@ pub(super) fn with_key(plane: &Plane, key: &str) {
     serve(plane, &format!("{gateway}---\n{secret}\nstringData: {{tls.crt: chain, tls.key: {key}}}\n"));
 }
 
-fn serve(plane: &Plane, manifests: &str) {
+pub(super) fn serve(plane: &Plane, manifests: &str) {
     let planned = planned(manifests);
     let resources = |plan| Arc::new(GatewayResources::new(plan, &planned.pending, &|_| Arc::default()));
     let all: BTreeMap<_, _> =

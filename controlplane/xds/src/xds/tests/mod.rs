@@ -13,6 +13,7 @@ mod routes;
 mod rules;
 mod rust_client;
 mod status;
+mod unserved;
 
 use std::collections::BTreeMap;
 
