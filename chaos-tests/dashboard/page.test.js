@@ -177,6 +177,15 @@ test('three control planes', async (t) => {
     for (const [, side] of pages) await shows(side.locator('.stats'), /3 of 3/);
   });
 
+  await t.test('an outage leads every page, and replaces the error ratio', async () => {
+    await federation.nack('east', { id: 'caller', service: 'gone.shop', reason: 'test' });
+    await shows(page.locator('#outages'), /no_endpoints: gone\.shop does not exist/);
+    await shows(page.locator('.stats'), /Errors Outage/);
+    await screenshot(page, 'outage');
+    await page.goto(`${url}#/events`);
+    await shows(page.locator('#outages'), /gone\.shop/);
+  });
+
   await t.test('portolan dashboard reports a control plane that has stopped', async () => {
     const [direct] = await lab.start(['portolan', 'dashboard', '--no-open', '--address', federation.address('east')]).prints(/http:\S+/);
     const viewer = await lab.open(direct);

@@ -25,6 +25,8 @@ tests:
       - {series: 'portolan_topology_refused', values: 0x20}
       - {series: 'portolan_certificate_expires_in_seconds', values: 2592000x20}
       - {series: 'portolan_certificate_refused', values: 0x20}
+      - {series: 'portolan_problems{kind="no_endpoints"}', values: 0x20}
+      - {series: 'portolan_problems{kind="errors_rising"}', values: 0x20}
       - {series: 'portolan_problems{kind="certificate_untrusted"}', values: 0 1 0x18}
       - {series: 'portolan_problems{kind="ca_expiring"}', values: 0 1 0x18}
       - {series: 'portolan_problems{kind="duplicate_cluster"}', values: 0 1 0x18}
@@ -98,6 +100,22 @@ tests:
           - {labels: '{alertname="PortolanBudgetExceeded"}', value: 1}
           - {labels: '{alertname="PortolanPolicyDiverged"}', value: 1}
           - {labels: '{alertname="PortolanPolicyDataLost"}', value: 1}
+  - name: an outage fires at its first scrape, and ends with it
+    interval: 1m
+    input_series:
+      - {series: 'portolan_ready', values: 1x5}
+      - {series: 'portolan_problems{kind="no_endpoints"}', values: 0 3 0 0}
+      - {series: 'portolan_problems{kind="errors_rising"}', values: 0 0 1 0}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 1m
+        exp_samples: [{labels: '{alertname="PortolanNoEndpoints"}', value: 1}]
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 2m
+        exp_samples: [{labels: '{alertname="PortolanErrorsRising"}', value: 1}]
+      - expr: ALERTS
+        eval_time: 3m
+        exp_samples: []
   - name: a replica that stays down keeps alerting until it is back
     interval: 1m
     input_series:

@@ -1,4 +1,4 @@
-//! Configuration errors as `status`, `check`, the dashboard and the metrics report them, with real loopback sockets.
+//! Outages and configuration errors as `status`, `check`, the dashboard and the metrics report them, with real loopback sockets.
 
 use std::num::NonZeroU32;
 use std::process::Stdio;
@@ -19,7 +19,7 @@ use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 
 use crate::common::wait::until_json;
-use crate::common::{LIMIT, PROGRAM, Ran, Site, get};
+use crate::common::{AdsClient, LIMIT, PROGRAM, Ran, Site, get};
 
 async fn start(config: Config, options: Options) -> Running {
     let (net, disk) = (Arc::new(TokioNet), Arc::new(MemoryDisk::default()));
@@ -53,7 +53,8 @@ async fn is_reported(running: &Running, mark: char, kind: &str, text: &str) {
     let (status, check) = portolan(running, "check --strict").await;
     assert!(status != 0 && check.lines().any(|line| line.starts_with(mark) && shows(line)), "{check}");
     // The overview is cached briefly.
-    let is_first = |overview: &serde_json::Value| overview["problems"][0].as_str().is_some_and(shows);
+    let list = if kind == "no_endpoints" { "outages" } else { "problems" };
+    let is_first = |overview: &serde_json::Value| overview[list][0].as_str().is_some_and(shows);
     until_json(running, "/api/v1/dashboard/overview", "the dashboard lists the problem first", is_first).await;
     let (_, metrics) = get(running.addresses().metrics, "/metrics").await;
     let active = metrics.lines().filter(|line| line.starts_with("portolan_problems") && !line.ends_with(" 0.0"));
@@ -144,4 +145,24 @@ async fn a_second_control_plane_under_one_name() {
     for running in [second, west, east] {
         running.stop().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_local_name_without_a_ready_pod_while_the_federated_one_fails_over() {
+    let mut site = Site::new().await;
+    site.write("east-a", &[("e1", "127.0.0.1", false)]);
+    site.write("west-a", &[("w1", "127.0.0.2", true)]);
+    let (east, west) = (site.start("east-a").await, site.start("west-a").await);
+    let mut federated = AdsClient::connect(&east, "e1", "a.shop:8080").await;
+    federated.until(|lines| lines.iter().any(|line| line.ends_with(" 127.0.0.2"))).await;
+    let _local = AdsClient::connect(&east, "e1", "a.shop.svc.cluster.local:8080").await;
+    let text = "a.shop.svc.cluster.local:8080 has no usable endpoint, and clients in east-a subscribe to it";
+    is_reported(&east, '✗', "no_endpoints", text).await;
+    assert!(portolan(&east, "status").await.1.starts_with(&format!("! ERROR no_endpoints: {text}")));
+    assert_eq!(portolan(&east, "check").await.0, 1);
+
+    site.write("east-a", &[("e1", "127.0.0.1", true)]);
+    until_problems(&east, &[]).await;
+    east.stop().await;
+    west.stop().await;
 }

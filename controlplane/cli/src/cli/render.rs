@@ -12,7 +12,7 @@ use portolan_server::admin::model::{
     ServiceTotals, Services, Status,
 };
 use portolan_server::admin::words::plan::{because, because_of_path, caveats, tier};
-use portolan_server::admin::words::status::problems;
+use portolan_server::admin::words::status::{outages, problems};
 use portolan_server::admin::words::{age, state};
 use portolan_server::feedback::paths::percent;
 use portolan_topology::plan::{Carries, PlannedLocality};
@@ -32,7 +32,11 @@ pub(super) fn status(Extended { base: status, extension, .. }: &Extended<Status>
         header.extend(["SERVICES", "COMPLETE", "NACKED", "FEATURES"]);
     }
     let rows: Vec<_> = status.clusters.iter().map(|cluster| cluster_row(cluster, extension, wide)).collect();
-    let mut text = table(&header, &rows);
+    let mut text: String = outages(extension, wide).iter().flat_map(|outage| ["! ", outage, "\n"]).collect();
+    if !text.is_empty() {
+        text.push('\n');
+    }
+    text.push_str(&table(&header, &rows));
     if status.nodes.len() > 1 {
         text.push('\n');
         text.push_str(&table(

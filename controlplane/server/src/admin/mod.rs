@@ -43,6 +43,7 @@ use portolan_topology::names::{ClusterName, NodeName};
 use portolan_topology::topology::Topology;
 use portolan_xds::lrs::store::LoadStore;
 use portolan_xds::xds::server::XdsServer;
+pub(crate) use problems::outages::Outages;
 use tokio::sync::watch;
 use tokio::time::Instant;
 pub(crate) use totals::Totals;
@@ -81,6 +82,7 @@ pub(crate) struct Admin {
     pub(crate) xds: XdsServer,
     pub(crate) loads: Arc<LoadStore>,
     pub(crate) feedback: Feedback,
+    pub(crate) outages: Outages,
     pub(crate) events: watch::Receiver<History>,
     pub(crate) totals: Totals,
     pub(crate) xds_refusals: Arc<Refusals>,

@@ -3,6 +3,7 @@
 //! Each cluster's publisher runs the estimators on the reports of all replicas. The other replicas serve its results,
 //! and run the estimators themselves while they cannot reach it.
 
+pub(crate) mod errors;
 mod gossip;
 mod outflow;
 pub mod paths;
@@ -33,6 +34,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use xxhash_rust::xxh3::xxh3_64;
 
+use self::errors::Errors;
 use self::paths::PathShown;
 use self::recordings::Recordings;
 use self::stage::Stage;
@@ -63,6 +65,7 @@ pub(crate) struct Feedback {
     /// The paths of this cluster's clients that are not healthy.
     pub(crate) paths: watch::Receiver<Arc<Vec<PathShown>>>,
     pub(crate) outflows: watch::Receiver<Outflows>,
+    pub(crate) errors: Arc<Mutex<Errors>>,
     pub(crate) recordings: Arc<Mutex<Recordings>>,
 }
 

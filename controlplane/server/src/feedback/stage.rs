@@ -23,6 +23,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
+use super::errors::Errors;
 use super::gossip::Gossip;
 use super::paths::PathShown;
 use super::port::{Port, PortKey, Probed, State};
@@ -63,6 +64,7 @@ pub(super) struct Stage {
     /// The evidence of all services about each zone, while this replica runs the estimators.
     zones: Zones,
     recordings: Arc<Mutex<Recordings>>,
+    errors: Arc<Mutex<Errors>>,
     probes: Probes,
     replicas: Replicas,
     gossip: Gossip,
@@ -104,6 +106,7 @@ impl Stage {
             held: BTreeMap::new(),
             zones: Zones::default(),
             recordings: Arc::default(),
+            errors: Arc::default(),
             probes: Probes::new(inputs.net.clone(), inputs.cluster.clone(), inputs.topology.clone(), ORIGIN),
             replicas: Replicas::new(exchange.clone()),
             gossip: Gossip::new(exchange),
@@ -130,6 +133,7 @@ impl Stage {
             demand: stage.demand.subscribe(),
             paths: stage.paths.subscribe(),
             outflows: stage.outflows.subscribe(),
+            errors: stage.errors.clone(),
             recordings: stage.recordings.clone(),
         };
         (stage, feedback)
@@ -176,15 +180,16 @@ impl Stage {
         self.follow_replicas(now);
         self.follow_resets(now);
         self.follow_catalog(now);
-        let batches = self.replicas.route(self.feed.take(), now);
+        let own = self.feed.take();
+        for (query, batch) in &own {
+            if let Some(key) = self.port_key(query).filter(|key| self.ports.contains_key(key)) {
+                self.errors.lock().record(key.name(), batch);
+            }
+        }
+        let batches = self.replicas.route(own, now);
         self.report_successes(&batches);
         for (query, batch) in self.replicas.take_unheard().into_iter().chain(batches) {
-            let port = match query.port {
-                PortRef::Number(port) => Some(port),
-                _ => self.inputs.catalog.port_of(&query),
-            };
-            let key = port.map(|port| PortKey { service: query.service, port, scope: query.scope });
-            if let Some(port) = key.and_then(|key| self.ports.get_mut(&key)) {
+            if let Some(port) = self.port_key(&query).and_then(|key| self.ports.get_mut(&key)) {
                 port.record(&query.client, batch, now);
             }
         }
@@ -201,6 +206,14 @@ impl Stage {
         }
         self.publish(now);
         self.records.save(&self.states, now);
+    }
+
+    fn port_key(&self, query: &Query) -> Option<PortKey> {
+        let port = match query.port {
+            PortRef::Number(port) => port,
+            _ => self.inputs.catalog.port_of(query)?,
+        };
+        Some(PortKey { service: query.service.clone(), port, scope: query.scope })
     }
 
     /// Keeps the federation from marking a silent cluster as failed while calls to it succeed.

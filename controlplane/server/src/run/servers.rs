@@ -71,6 +71,12 @@ pub(super) async fn start(
         xds: xds.clone(),
         loads: loads.clone(),
         feedback: pipeline.feedback.clone(),
+        outages: admin::Outages::start(
+            xds.services().clone(),
+            pipeline.feedback.errors.clone(),
+            readiness.clone(),
+            pipeline.federation.exchange().clone(),
+        ),
         events: pipeline.events.clone(),
         totals: admin::Totals::default(),
         xds_refusals: refusals.clone(),

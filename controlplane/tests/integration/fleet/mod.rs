@@ -9,6 +9,7 @@ mod caller;
 mod client;
 mod feedback;
 mod lease;
+mod outages;
 mod replicas;
 mod world;
 

@@ -1,6 +1,19 @@
 groups:
   - name: portolan
     rules:
+      - alert: PortolanNoEndpoints
+        # The control plane reports an outage only once it has lasted, so neither outage alert waits.
+        expr: portolan_problems{kind="no_endpoints"} > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} reports that clients subscribe to a name without usable endpoints."
+          runbook_url: docs/monitoring.md#portolannoendpoints
+      - alert: PortolanErrorsRising
+        expr: portolan_problems{kind="errors_rising"} > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} reports a sharp rise in the errors of a service."
+          runbook_url: docs/monitoring.md#portolanerrorsrising
       - alert: PortolanReplicaDown
         # A target that was a replica, for as long as it fails; a replica that no other reaches; or no replica at all.
         expr: >-

@@ -602,3 +602,14 @@ fn problems_come_first_and_unknown_kinds_are_shown_too() {
         ["! ERROR certificate_rejected: bad key. Fix: correct it", "! WARNING newer: something. Fix: anything"]
     );
 }
+
+#[test]
+fn outages_come_before_the_table() {
+    let mut status = json!(a_status());
+    let outage = |n| json!({"kind": "no_endpoints", "severity": "error", "message": format!("s{n}"), "fix": "f"});
+    status["problems"] = (0..7).map(outage).collect();
+    let text = |wide| super::status(&serde_json::from_value(status.clone()).unwrap(), wide);
+    assert!(text(false).starts_with("! ERROR no_endpoints: s0. Fix: f\n"));
+    assert!(text(false).contains("s4. Fix: f\n! there are more outages. Next: portolan status -o wide\n\nCLUSTER "));
+    assert_eq!([false, true].map(|wide| text(wide).matches("no_endpoints").count()), [5, 7]);
+}

@@ -6,6 +6,7 @@ use portolan_topology::policy::model::PolicyObject;
 use serde_json::{Value, json};
 
 use crate::admin::model::Extended;
+use crate::admin::problems::NO_ENDPOINTS;
 use crate::admin::{Admin, words};
 
 /// The maximum number of problems listed.
@@ -55,6 +56,8 @@ pub(super) fn of(admin: &Admin) -> Value {
         "noQuorum": extension.no_quorum,
         "clients": status.clients,
         "clientsRefusing": status.clients_refusing,
+        "outages": words::status::outages(&extension, false),
+        "noEndpoints": extension.problems.iter().any(|problem| problem.kind == NO_ENDPOINTS.name),
         "problems": problems,
     })
 }

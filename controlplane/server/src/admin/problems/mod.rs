@@ -1,8 +1,9 @@
 //! Finds what an operator must fix. `status`, `check`, the dashboard and `portolan_problems` all show this one list.
 //!
-//! It is computed from the current state at every request and scrape, so a problem ends with its cause. A new kind needs a
+//! It is computed from the current state, so a problem ends with its cause. Outages come first. A new kind needs a
 //! constant, an entry in [`KINDS`], a source in [`Admin::problems`], and an alert with a runbook section.
 
+pub(super) mod outages;
 mod policy;
 mod unknown_names;
 
@@ -24,6 +25,8 @@ pub(super) struct Kind {
     severity: Severity,
 }
 
+pub(super) const NO_ENDPOINTS: Kind = Kind { name: "no_endpoints", severity: Severity::Error };
+pub(super) const ERRORS_RISING: Kind = Kind { name: "errors_rising", severity: Severity::Error };
 pub(super) const CERTIFICATE_REJECTED: Kind = Kind { name: "certificate_rejected", severity: Severity::Error };
 const CERTIFICATE_UNTRUSTED: Kind = Kind { name: "certificate_untrusted", severity: Severity::Error };
 const CA_EXPIRING: Kind = Kind { name: "ca_expiring", severity: Severity::Warning };
@@ -35,6 +38,8 @@ const POLICY_DATA_LOST: Kind = Kind { name: "policy_data_lost", severity: Severi
 
 /// All kinds. Each has a metric series even while its count is zero.
 pub(super) const KINDS: &[Kind] = &[
+    NO_ENDPOINTS,
+    ERRORS_RISING,
     CERTIFICATE_REJECTED,
     CERTIFICATE_UNTRUSTED,
     CA_EXPIRING,
@@ -60,7 +65,8 @@ impl Kind {
 impl Admin {
     pub(super) fn problems(&self, inputs: &Inputs, overrides: &[LocalOverride]) -> Vec<Problem> {
         let now = Timestamp::now();
-        let mut problems = policy::find(&self.policy, inputs);
+        let mut problems = self.outages.problems();
+        problems.extend(policy::find(&self.policy, inputs));
         problems.extend(self.duplicate_clusters());
         problems.extend(self.certificate_problems(now));
         problems.extend(self.exceeded_budgets());

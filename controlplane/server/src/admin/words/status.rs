@@ -8,7 +8,7 @@ use portolan_topology::view::Liveness;
 
 use super::{age, not_fresh};
 use crate::admin::model::{Extension, PathShown, Problem, Severity, Status};
-use crate::admin::problems::CERTIFICATE_REJECTED;
+use crate::admin::problems::{CERTIFICATE_REJECTED, ERRORS_RISING, NO_ENDPOINTS};
 
 /// A certificate needs attention if it expires within this many seconds.
 pub const EXPIRES_SOON: i64 = 3 * 24 * 3600;
@@ -19,10 +19,28 @@ const RESTARTS: u64 = 10;
 /// The maximum number of unhealthy paths that `status` lists without `-o wide`.
 const MAX_PATHS: usize = 20;
 
-/// Everything that needs attention, one sentence each. Long lists are truncated unless `wide` is set.
+/// The maximum number of outages that `status` lists without `-o wide`.
+const MAX_OUTAGES: usize = 5;
+
+/// The outages, one sentence each. The list is truncated unless `wide` is set.
+pub fn outages(extension: &Extension, wide: bool) -> Vec<String> {
+    let mut lines: Vec<String> = extension.problems.iter().filter(|it| is_outage(it)).map(problem).collect();
+    if !wide && lines.len() > MAX_OUTAGES {
+        lines.truncate(MAX_OUTAGES);
+        lines.push("there are more outages. Next: portolan status -o wide".to_owned());
+    }
+    lines
+}
+
+fn is_outage(problem: &Problem) -> bool {
+    [NO_ENDPOINTS.name, ERRORS_RISING.name].contains(&problem.kind.as_str())
+}
+
+/// Everything but [`outages`] that needs attention, one sentence each. Long lists are truncated unless `wide` is set.
 pub fn problems(status: &Status, extension: &Extension, wide: bool) -> Vec<String> {
     let overrides = extension.overrides.iter().map(|it| format!("local override in {it}"));
-    let problems = extension.problems.iter().map(problem).chain(path_notes(extension, wide)).chain(overrides);
+    let listed = extension.problems.iter().filter(|it| !is_outage(it));
+    let problems = listed.map(problem).chain(path_notes(extension, wide)).chain(overrides);
     problems.chain(notes(status, extension)).chain(service_notes(extension, wide)).collect()
 }
 

@@ -2,7 +2,7 @@
 
 import { Feed, hasToken, session, setToken } from './api.js';
 import { clients } from './clients.js';
-import { badge, empty, h, muted, patch } from './dom.js';
+import { badge, empty, h, muted, notes, patch } from './dom.js';
 import { drains } from './drains.js';
 import { events } from './events.js';
 import { age } from './format.js';
@@ -25,7 +25,7 @@ const PAGES = [
   { path: 'what-if', title: 'What-if', render: whatIf },
 ];
 
-const [main, nav, connection, banner, theme] = ['main', 'nav', '#connection', '#banner', '#theme']
+const [main, nav, connection, banner, outages, theme] = ['main', 'nav', '#connection', '#banner', '#outages', '#theme']
   .map((selector) => /** @type {HTMLElement} */ (document.querySelector(selector)));
 
 let signedIn = new AbortController();
@@ -50,6 +50,7 @@ function start() {
   feed = new Feed(signedIn.signal, 1000, 'dashboard/overview');
   feed.addEventListener('change', () => {
     showConnection();
+    patch(outages, notes(feed.data?.outages ?? []));
     if (!shown) showPage();
   });
 }
@@ -85,7 +86,7 @@ function showPage() {
 function askForToken(message) {
   if (signedIn.signal.aborted) return;
   signedIn.abort();
-  for (const element of [nav, connection, banner]) patch(element, null);
+  for (const element of [nav, connection, banner, outages]) patch(element, null);
   document.body.classList.remove('stale');
   const input = h('input', { id: 'token', type: 'password', required: '', autocomplete: 'off' });
   const form = h('form', { class: 'panel sign-in' },

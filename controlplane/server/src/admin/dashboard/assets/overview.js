@@ -51,7 +51,7 @@ export function overview(page) {
  * @param {Flow[]} measured
  * @param {Planned} [planned]
  */
-function figures({ clusters, policy, noQuorum, clients, clientsRefusing }, measured = [], planned) {
+function figures({ clusters, policy, noQuorum, clients, clientsRefusing, outages, noEndpoints }, measured = [], planned) {
   const unwell = Map.groupBy(clusters.filter(({ state }) => state !== 'fresh'), ({ state }) => state);
   const states = [...unwell].map(([state, { length }]) => `${length} ${state}`).join(', ');
   const flows = planned?.flows ?? [];
@@ -62,7 +62,10 @@ function figures({ clusters, policy, noQuorum, clients, clientsRefusing }, measu
       states || 'all are up to date', unwell.has('failed') ? 'bad' : unwell.size > 0 ? 'warn' : 'plain'),
     stat('Traffic', planned ? rate(sum(flows, (it) => it.rate)) : NONE, planned?.omittedServices ? 'planned, busiest services' : unwell.has('failed') ? 'planned, live clusters' : 'planned, all clusters'),
     stat('Cross-zone', percent(crossZoneShare(flows)), 'of planned traffic'),
-    stat('Errors', percent(errors), 'measured here', errors >= 0.01 ? 'bad' : 'plain'),
+    // The measured ratio omits calls without an endpoint, and busy services hide the errors of a quiet one.
+    outages.length > 0
+      ? stat('Errors', 'Outage', noEndpoints ? 'calls without an endpoint are not measured' : 'risen sharply for a service', 'bad')
+      : stat('Errors', percent(errors), 'measured here', errors >= 0.01 ? 'bad' : 'plain'),
     stat('Client streams', count(clients), clientsRefusing > 0 ? `${clientsRefusing} NACKed` : 'connected here', clientsRefusing > 0 ? 'bad' : 'plain'),
     stat('Policy', readOnly ? 'Read-only' : `r${policy.revision}`,
       readOnly ? `${policy.answering} of ${policy.voters} voters reachable` : `leader ${policy.leader}`, readOnly ? 'warn' : 'plain'),
@@ -110,7 +113,7 @@ function cluster(it) {
 function problems(overview) {
   const down = overview.clusters.filter(({ state, ready, total }) => state !== 'failed' && ready === 0 && total > 0);
   const all = [...down.map(({ name }) => `${name}: no endpoint is ready`), ...overview.problems];
-  if (all.length === 0) return empty('Nothing needs attention.');
+  if (all.length === 0) return empty(overview.outages.length > 0 ? 'Nothing besides the outages above.' : 'Nothing needs attention.');
   const rest = all.slice(PROBLEMS_SHOWN);
   return [notes(all.slice(0, PROBLEMS_SHOWN)), rest.length > 0 && h('details', {}, h('summary', {}, `${rest.length} more`), notes(rest))];
 }

@@ -32,6 +32,8 @@ import { age, count } from './format.js';
  * @property {boolean} noQuorum
  * @property {number} clients
  * @property {number} clientsRefusing
+ * @property {string[]} outages
+ * @property {boolean} noEndpoints Whether the calls to some name have no endpoint. Clients do not report those.
  * @property {string[]} problems
  */
 

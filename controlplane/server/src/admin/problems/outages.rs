@@ -1,0 +1,145 @@
+//! Finds names whose calls have no endpoint or suddenly fail. Each replica evaluates its own clients and shares the
+//! result, so that any replica reports the outages of the whole cluster.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use portolan_core::readiness::Readiness;
+use portolan_core::tasks;
+use portolan_federation::exchange::Exchange;
+use portolan_xds::resources::cache::ResourceCache;
+use portolan_xds::resources::cache::unserved::{Cause, Unserved};
+use tokio::time::MissedTickBehavior;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::{ERRORS_RISING, Kind, NO_ENDPOINTS};
+use crate::admin::model::Problem;
+use crate::feedback::errors::{Errors, Rise};
+
+/// A lack of endpoints is an outage once this many checks in a row, a second apart, have found it. Objects that arrive
+/// out of order cause shorter ones.
+const CHECKS: u32 = 4;
+/// The most outages of one kind that are listed.
+const MAX_LISTED: usize = 100;
+
+/// Each kind of outage, the exchange topic in which replicas share it, and its fix.
+const OUTAGES: [(Kind, &str, &str); 2] = [
+    (
+        NO_ENDPOINTS,
+        "outages-no-endpoints",
+        "restore the service's pods, or correct its route or policy; `portolan explain` shows why endpoints are not used",
+    ),
+    (
+        ERRORS_RISING,
+        "outages-errors-rising",
+        "check the service's last rollout and its dependencies; `portolan loads` shows where calls fail",
+    ),
+];
+
+/// Messages, by a key that stays the same while the condition lasts.
+type Found = BTreeMap<String, String>;
+
+/// The running checks. Dropping this stops them.
+pub(crate) struct Outages {
+    /// In the order of [`OUTAGES`].
+    own: Arc<Mutex<[Found; 2]>>,
+    exchange: Exchange,
+    _task: AbortOnDropHandle<()>,
+}
+
+impl Outages {
+    pub(crate) fn start(
+        cache: ResourceCache,
+        errors: Arc<Mutex<Errors>>,
+        readiness: Readiness,
+        exchange: Exchange,
+    ) -> Self {
+        let own = Arc::<Mutex<[Found; 2]>>::default();
+        let (slot, replicas) = (own.clone(), exchange.clone());
+        let task = tasks::spawn("outages", async move {
+            // A replica that is starting may not know of endpoints yet.
+            readiness.wait().await;
+            let mut checks = tokio::time::interval(Duration::from_secs(1));
+            checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+            let mut unserved = Streaks::default();
+            loop {
+                checks.tick().await;
+                let rises: Found = errors.lock().step().into_iter().map(errors_rising).collect();
+                let found = [
+                    unserved.lasting(cache.unserved().into_iter().map(no_endpoints).collect()),
+                    rises.into_iter().take(MAX_LISTED).collect(),
+                ];
+                for ((_, topic, _), found) in OUTAGES.into_iter().zip(found.clone()) {
+                    replicas.share(topic, found.into_iter().map(|(key, text)| (key, Bytes::from(text))).collect());
+                }
+                *slot.lock() = found;
+            }
+        });
+        Self { own, exchange, _task: task }
+    }
+
+    pub(super) fn problems(&self) -> Vec<Problem> {
+        let (own, shared) = (self.own.lock().clone(), self.exchange.shared().borrow().clone());
+        let mut problems = Vec::new();
+        for ((kind, topic, fix), mut found) in OUTAGES.into_iter().zip(own) {
+            for (key, text) in shared.topic(topic).flat_map(|(_, entries)| entries.iter()) {
+                found.entry(key.clone()).or_insert_with(|| String::from_utf8_lossy(text).into_owned());
+            }
+            problems.extend(found.into_values().take(MAX_LISTED).map(|message| kind.problem(message, fix)));
+        }
+        problems
+    }
+}
+
+/// How many checks in a row have found each condition.
+#[derive(Default)]
+struct Streaks(BTreeMap<String, u32>);
+
+impl Streaks {
+    /// Counts one check, and returns the part of `found` that has lasted.
+    fn lasting(&mut self, found: Found) -> Found {
+        let longer = |key: &String| (key.clone(), self.0.get(key).map_or(1, |checks| checks.saturating_add(1)));
+        self.0 = found.keys().map(longer).collect();
+        found.into_iter().filter(|(key, _)| self.0[key] >= CHECKS).take(MAX_LISTED).collect()
+    }
+}
+
+fn no_endpoints(Unserved { name, cluster, cause }: Unserved) -> (String, String) {
+    let key = match &cause {
+        Cause::IdleBackend(backend) => format!("{name} {cluster} {backend}"),
+        _ => format!("{name} {cluster}"),
+    };
+    let why = match cause {
+        Cause::Absent => "does not exist".to_owned(),
+        Cause::Idle => "has no usable endpoint".to_owned(),
+        Cause::IdleBackend(backend) => format!("is routed to {backend}, which has no usable endpoint"),
+        Cause::InvalidBackend => "is routed to a missing or invalid backend".to_owned(),
+    };
+    (key, format!("{name} {why}, and clients in {cluster} subscribe to it"))
+}
+
+fn errors_rising(Rise { name, recent, usual }: Rise) -> (String, String) {
+    (name.to_string(), format!("{name} fails {:.0}% of its calls, up from {:.0}%", 100.0 * recent, 100.0 * usual))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn found(keys: impl IntoIterator<Item = usize>) -> Found {
+        keys.into_iter().map(|key| (key.to_string(), String::new())).collect()
+    }
+
+    #[test]
+    fn only_an_unbroken_condition_is_an_outage_and_their_number_is_bounded() {
+        let mut streaks = Streaks::default();
+        (1..CHECKS).for_each(|_| assert_eq!(streaks.lasting(found([1, 2])), found([])));
+        assert_eq!(streaks.lasting(found([1])), found([1]));
+        assert_eq!(streaks.lasting(found([1, 2])), found([1]));
+        let listed = (0..CHECKS).map(|_| streaks.lasting(found(0..1000)).len());
+        assert_eq!(listed.max(), Some(MAX_LISTED));
+    }
+}

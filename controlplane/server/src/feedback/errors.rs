@@ -1,0 +1,221 @@
+//! Detects a sharp rise in the fraction of failed calls to a name, compared with that name's own past. Pure.
+
+use std::collections::{HashMap, VecDeque};
+
+use portolan_xds::lrs::feed::Batch;
+use portolan_xds::resources::name::ResourceName;
+
+/// The recent calls are those of the fewest seconds, within these bounds, that hold [`RECENT_CALLS`].
+const RECENT_SECONDS: (usize, usize) = (2, 30);
+const RECENT_CALLS: f64 = 100.0;
+/// A rise begins when the error ratio exceeds the usual one by this much, and ends below half of it.
+const RISE: f64 = 0.1;
+/// Fewer recent failures begin no rise.
+const MIN_FAILED: f64 = 20.0;
+/// The log-likelihood ratio that a rise needs. A steady error rate exceeds it in one of ten million windows.
+const EVIDENCE: f64 = 14.0;
+/// A rise is reported once this many of its seconds had more errors than usual. A failover takes less.
+const CONFIRM_SECONDS: u32 = 4;
+/// The time constant of the usual error ratio.
+const USUAL_SECONDS: f64 = 600.0;
+/// A new name is only observed for this long, because its callers reconnect one by one after a restart.
+const LEARN_SECONDS: u32 = 30;
+/// After this long, the risen ratio becomes the usual one, unless most calls fail.
+const ACCEPT_SECONDS: u32 = 3600;
+
+/// The error ratios of the names that this replica's clients call.
+#[derive(Debug, Default)]
+pub(crate) struct Errors(HashMap<ResourceName, History>);
+
+/// A name whose recent error ratio is far above its usual one.
+#[derive(Debug)]
+pub(crate) struct Rise {
+    pub(crate) name: ResourceName,
+    pub(crate) recent: f64,
+    pub(crate) usual: f64,
+}
+
+impl Errors {
+    pub(super) fn record(&mut self, name: ResourceName, batch: &Batch) {
+        let samples = batch.samples.iter().flat_map(|(_, samples)| samples);
+        let calls = Calls::sum(samples.map(|it| Calls { succeeded: it.succeeded as f64, failed: it.failed as f64 }));
+        if calls.total() > 0.0 {
+            let history = self.0.entry(name).or_default();
+            history.current = Calls::sum([history.current, calls]);
+        }
+    }
+
+    /// Ends the current second, and returns the rises.
+    pub(crate) fn step(&mut self) -> Vec<Rise> {
+        let mut rises = Vec::new();
+        self.0.retain(|name, history| {
+            let recent = history.step();
+            if history.risen_for >= Some(CONFIRM_SECONDS) {
+                rises.push(Rise { name: name.clone(), recent: recent.ratio(), usual: history.usual.ratio() });
+            }
+            recent.total() + history.usual.total() >= 1.0
+        });
+        rises
+    }
+}
+
+#[derive(Debug, Default)]
+struct History {
+    current: Calls,
+    /// By second, oldest first.
+    recent: VecDeque<Calls>,
+    /// The decaying sum of the calls before `recent`, without those during a rise.
+    usual: Calls,
+    /// In seconds.
+    age: u32,
+    /// During a rise, how many of its seconds had more errors than usual.
+    risen_for: Option<u32>,
+}
+
+impl History {
+    /// Ends the current second, and returns the recent calls.
+    fn step(&mut self) -> Calls {
+        self.age = self.age.saturating_add(1);
+        let newest = std::mem::take(&mut self.current);
+        self.recent.push_back(newest);
+        let expired = Calls::sum(std::iter::from_fn(|| {
+            let (seconds, rest) = (self.recent.len(), Calls::sum(self.recent.iter().skip(1).copied()));
+            let is_spare = seconds > RECENT_SECONDS.0 && rest.total() >= RECENT_CALLS;
+            self.recent.pop_front_if(|_| is_spare || seconds > RECENT_SECONDS.1)
+        }));
+        let recent = Calls::sum(self.recent.iter().copied());
+        let elevated = self.usual.ratio() + RISE / 2.0;
+        self.risen_for = match self.risen_for {
+            None => {
+                let kept = 1.0 - 1.0 / USUAL_SECONDS;
+                let decayed = Calls { succeeded: kept * self.usual.succeeded, failed: kept * self.usual.failed };
+                self.usual = Calls::sum([decayed, expired]);
+                (self.age > LEARN_SECONDS && has_risen(self.usual, recent)).then_some(1)
+            }
+            Some(_) if recent.ratio() < elevated => None,
+            Some(ACCEPT_SECONDS..) if recent.ratio() < 0.5 => {
+                *self = Self::default();
+                None
+            }
+            Some(seconds) => Some(seconds.saturating_add(u32::from(newest.ratio() >= elevated))),
+        };
+        recent
+    }
+}
+
+/// A G-test of whether the two samples have different error ratios, for differences that are large enough to matter.
+fn has_risen(usual: Calls, recent: Calls) -> bool {
+    recent.failed >= MIN_FAILED
+        && recent.ratio() >= usual.ratio() + RISE
+        && usual.log_likelihood() + recent.log_likelihood() - Calls::sum([usual, recent]).log_likelihood() >= EVIDENCE
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+struct Calls {
+    succeeded: f64,
+    failed: f64,
+}
+
+impl Calls {
+    fn sum(all: impl IntoIterator<Item = Self>) -> Self {
+        let add = |a: Self, b: Self| Self { succeeded: a.succeeded + b.succeeded, failed: a.failed + b.failed };
+        all.into_iter().fold(Self::default(), add)
+    }
+
+    fn total(self) -> f64 {
+        self.succeeded + self.failed
+    }
+
+    /// The fraction that failed, or 0 without calls.
+    fn ratio(self) -> f64 {
+        if self.failed > 0.0 { self.failed / self.total() } else { 0.0 }
+    }
+
+    /// The log-likelihood of these outcomes under their own ratio.
+    fn log_likelihood(self) -> f64 {
+        let outcomes = [self.succeeded, self.failed].into_iter().filter(|count| *count > 0.0);
+        outcomes.map(|count| count * (count.ln() - self.total().ln())).sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use portolan_core::fixtures::place;
+    use portolan_topology::estimate::Sample;
+    use rand::rngs::StdRng;
+    use rand::{RngExt as _, SeedableRng as _};
+
+    use super::*;
+
+    /// Reports `calls` and `failed` in each of `seconds`, and returns in how many of them there was a rise.
+    fn run(errors: &mut Errors, seconds: u32, calls: u64, failed: u64) -> usize {
+        let mut sample = Sample::default();
+        (sample.succeeded, sample.failed) = (calls - failed, failed);
+        let batch = Batch { silent: false, samples: vec![(place("a"), vec![sample])] };
+        let second = |_: &u32| {
+            errors.record("checkout.shop:8080".parse().unwrap(), &batch);
+            !errors.step().is_empty()
+        };
+        (0..seconds).filter(second).count()
+    }
+
+    #[test]
+    fn a_rise_is_found_within_seconds_and_ends_with_its_errors() {
+        for (calls, usual, risen, found_in, ends_in) in
+            [(1000, 0, 150, 5, 2), (100, 30, 80, 5, 2), (30, 0, 15, 5, 4), (5, 0, 5, 7, 20), (1, 0, 1, 23, 30)]
+        {
+            let errors = &mut Errors::default();
+            assert_eq!(run(errors, 120, calls, usual), 0, "{calls}");
+            assert!(run(errors, found_in, calls, risen) > 0, "{calls}");
+            assert_eq!(run(errors, 1800, calls, risen), 1800, "{calls}");
+            run(errors, ends_in, calls, usual);
+            assert_eq!(run(errors, 60, calls, usual), 0, "{calls}");
+        }
+    }
+
+    #[test]
+    fn a_steady_error_rate_is_no_rise() {
+        let mut rng = StdRng::seed_from_u64(1);
+        for (calls, ratio) in [(2, 0.5), (10, 0.1), (50, 0.3), (50, 0.8), (50, 1.0)] {
+            let errors = &mut Errors::default();
+            for second in 0..3600 {
+                let failed = (0..calls).map(|_| u64::from(rng.random_bool(ratio))).sum();
+                assert_eq!(run(errors, 1, calls, failed), 0, "{calls} calls, {ratio} failing, second {second}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_handful_of_failures_a_failover_and_a_caller_that_reconnects_late_are_no_rise() {
+        let errors = &mut Errors::default();
+        run(errors, 60, 1000, 0);
+        assert_eq!(run(errors, 60, 0, 0) + run(errors, 9, 2, 2) + run(errors, 60, 0, 0), 0);
+
+        for calls in [10, 1000] {
+            let errors = &mut Errors::default();
+            assert_eq!(run(errors, 60, calls, 0) + run(errors, 3, calls, calls) + run(errors, 60, calls, 0), 0);
+        }
+
+        let errors = &mut Errors::default();
+        assert_eq!(run(errors, 10, 100, 0) + run(errors, 120, 200, 40), 0);
+    }
+
+    #[test]
+    fn a_lasting_rise_becomes_usual_unless_most_calls_fail() {
+        for (failed, remaining) in [(30, 0), (90, 100)] {
+            let errors = &mut Errors::default();
+            run(errors, 60, 100, 0);
+            run(errors, ACCEPT_SECONDS + 5, 100, failed);
+            assert_eq!(run(errors, 100, 100, failed), remaining);
+        }
+    }
+
+    #[test]
+    fn a_name_without_calls_has_no_rise_and_is_forgotten() {
+        let errors = &mut Errors::default();
+        run(errors, 60, 100, 0);
+        assert_eq!(run(errors, 5, 100, 100), 2);
+        assert_eq!(run(errors, 3 * 3600, 0, 0), RECENT_SECONDS.1 - 1);
+        assert!(errors.0.is_empty());
+    }
+}

@@ -1,0 +1,37 @@
+//! Every replica of a cluster reports the outages of its clients within 10 s.
+
+use std::time::Duration;
+
+use super::replicas::{REPLICAS, others, publisher};
+use super::world::Fleet;
+
+const WITHIN: Duration = Duration::from_secs(7);
+
+#[track_caller]
+fn all_report(fleet: &mut Fleet, messages: &[&str]) {
+    for replica in REPLICAS {
+        let status = fleet.get(replica, "/api/v1/status");
+        let problems = status["problems"].as_array().into_iter().flatten();
+        assert_eq!(Vec::from_iter(problems.map(|problem| problem["message"].as_str().unwrap())), messages, "{replica}");
+    }
+}
+
+#[test]
+fn errors_that_rise_and_a_missing_name_are_reported_by_every_replica() {
+    let mut fleet = Fleet::unwatched(1, &REPLICAS);
+    let follower = others(publisher(&fleet))[0];
+    let caller = fleet.call(follower, "checkout.shop:8080");
+    let fail = |fraction| ["us", "eu", "ap"].map(|region| caller.fail(region, fraction));
+    fail(0.2);
+    fleet.pass(Duration::from_secs(35));
+    all_report(&mut fleet, &[]);
+
+    fail(1.0);
+    fleet.pass(WITHIN);
+    all_report(&mut fleet, &["checkout.shop:8080 fails 100% of its calls, up from 20%"]);
+
+    fail(0.2);
+    fleet.call(follower, "cart.shop:8080");
+    fleet.pass(WITHIN);
+    all_report(&mut fleet, &["cart.shop:8080 does not exist, and clients in a subscribe to it"]);
+}
