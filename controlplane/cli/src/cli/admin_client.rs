@@ -12,7 +12,7 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::body::Bytes;
 use hyper::client::conn::http1;
 use hyper::header::{AUTHORIZATION, HeaderValue};
-use hyper::{Method, Request};
+use hyper::{Method, Request, Uri};
 use hyper_util::rt::TokioIo;
 use portolan_core::policy::drain::local::shell_flag;
 use portolan_federation::net::{BoxStream, Net as _, TokioNet};
@@ -110,12 +110,40 @@ impl FromArgMatches for At {
             .into_iter()
             .filter_map(flag)
             .collect();
-        Ok(Self { address, cluster, in_cluster: by_cluster > by_address, flags, login })
+        let in_cluster = by_cluster > by_address;
+        let address = match address {
+            Some(url) if url.contains("://") && !in_cluster => {
+                let invalid = |why| clap::Error::raw(ErrorKind::InvalidValue, format!("invalid --address: {why}"));
+                Some(address_of(&url, login.admin_ca.is_some()).map_err(invalid)?)
+            }
+            address => address,
+        };
+        Ok(Self { address, cluster, in_cluster, flags, login })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
         *self = Self::from_arg_matches(matches)?;
         Ok(())
+    }
+}
+
+/// The host and port of `url`. Its scheme must agree with `has_ca`, which decides whether TLS is used.
+fn address_of(url: &str, has_ca: bool) -> Result<String, &'static str> {
+    const EXPECTED: &str = "expected HOST:PORT, http://HOST:PORT or https://HOST:PORT, without a user or a path";
+    let uri: Uri = url.parse().map_err(|_| EXPECTED)?;
+    let default_port = match (uri.scheme_str(), has_ca) {
+        (Some("http"), false) => 80,
+        (Some("https"), true) => 443,
+        (Some("http"), true) => return Err("--admin-ca (or PORTOLAN_ADMIN_CA) needs https://"),
+        (Some("https"), false) => return Err("https:// needs --admin-ca, the CA that verifies the control plane"),
+        _ => return Err(EXPECTED),
+    };
+    let authority = uri.authority().filter(|it| !it.as_str().contains('@') && !it.host().is_empty());
+    let authority = authority.filter(|_| uri.path() == "/" && uri.query().is_none()).ok_or(EXPECTED)?;
+    match authority.port_u16() {
+        Some(port) => Ok(format!("{}:{port}", authority.host())),
+        None if authority.as_str() == authority.host() => Ok(format!("{authority}:{default_port}")),
+        None => Err(EXPECTED),
     }
 }
 
@@ -356,6 +384,31 @@ mod tests {
                 unknown,
                 "{error}"
             );
+        }
+    }
+
+    #[test]
+    fn an_address_may_be_a_url() {
+        for (arguments, expected) in [
+            ("a:7480", Ok("a:7480")),
+            ("http://127.0.0.1:7480", Ok("127.0.0.1:7480")),
+            ("http://[::1]:7480/#/services", Ok("[::1]:7480")),
+            ("http://a/", Ok("a:80")),
+            ("https://a --admin-ca ca.pem", Ok("a:443")),
+            ("https://a:7480", Err("https:// needs --admin-ca")),
+            ("http://a:7480 --admin-ca ca.pem", Err("needs https://")),
+            ("grpc://a:7480", Err("expected HOST:PORT")),
+            ("http://a:7480/api", Err("expected HOST:PORT")),
+            ("http://me:secret@a:7480", Err("expected HOST:PORT")),
+            ("http://a:74800", Err("expected HOST:PORT")),
+            ("http://", Err("expected HOST:PORT")),
+        ] {
+            let words = ["test", "--address"].into_iter().chain(arguments.split(' '));
+            match (At::from_arg_matches(&At::augment_args(Command::new("test")).get_matches_from(words)), expected) {
+                (Ok(at), Ok(address)) => assert_eq!(at.direct(), address),
+                (Err(error), Err(text)) => assert!(error.to_string().contains(text), "{arguments}: {error}"),
+                (at, _) => panic!("{arguments}: {at:?}"),
+            }
         }
     }
 
