@@ -10,6 +10,7 @@ mod client;
 mod drains;
 mod feedback;
 mod lease;
+mod outages;
 mod replicas;
 mod world;
 
