@@ -22,6 +22,8 @@ async fn crash_after(operations: usize, of_leader: bool, power_cut: bool) -> boo
     tokio::time::sleep(Duration::from_secs(3)).await;
     write_at_last(&nodes[3], command("last", 10)).await;
     acknowledged.push("last");
+    // The write can commit without the follower, which would then have nothing to compact. With a dead store it never applies it.
+    let _ = timeout(LONG, nodes[follower].set().wait_for(|set| set.objects.contains_key("Drain/last"))).await;
     compact(&nodes[follower]).await;
 
     let reached = store.has_failed();
