@@ -8,6 +8,7 @@ mod servers;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use portolan_core::catalog::LiveCatalog;
 use portolan_core::overrides::Overrides;
 use portolan_core::readiness::Readiness;
@@ -176,7 +177,19 @@ pub async fn start_with(
     disk: Arc<dyn Disk>,
     rng: StdRng,
 ) -> Result<Running, StartError> {
-    Tasks::default().scope(Box::pin(start_stages(config, options, net, disk, rng))).await
+    start_boxed(config, options, net, disk, rng).await
+}
+
+/// The compiler generates an `async fn`'s code in every crate that awaits it. A trait object keeps all stages in this crate.
+#[inline(never)]
+fn start_boxed(
+    config: Config,
+    options: Options,
+    net: Arc<dyn Net>,
+    disk: Arc<dyn Disk>,
+    rng: StdRng,
+) -> BoxFuture<'static, Result<Running, StartError>> {
+    Box::pin(Tasks::default().scope(Box::pin(start_stages(config, options, net, disk, rng))))
 }
 
 async fn start_stages(
