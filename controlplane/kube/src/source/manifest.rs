@@ -20,7 +20,7 @@ use portolan_topology::diagnostic::{Diagnostics, Report, Span, Warning};
 use portolan_topology::document::{self, Document, Fields, List, Spanned};
 use portolan_topology::names::{NameError, ServiceId, ZoneName};
 use portolan_topology::service::{LocalService, Port};
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 
 use super::details::{self, Routing, Unapplied};
 use super::objects::{
@@ -231,10 +231,19 @@ impl<'a> Files<'a> {
 struct Metadata {
     name: Spanned<String>,
     namespace: Option<Spanned<String>>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "texts")]
     labels: BTreeMap<String, Spanned<String>>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "texts")]
     annotations: BTreeMap<String, Spanned<String>>,
+}
+
+/// Reads labels or annotations. Templates leave keys without a value, which Kubernetes takes as empty text.
+fn texts<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTreeMap<String, Spanned<String>>, D::Error> {
+    let given = Option::<BTreeMap<String, Spanned<Option<String>>>>::deserialize(deserializer)?;
+    let text = |(key, Spanned { value, span }): (_, Spanned<Option<_>>)| {
+        (key, Spanned { value: value.unwrap_or_default(), span })
+    };
+    Ok(given.into_iter().flatten().map(text).collect())
 }
 
 impl Metadata {

@@ -494,3 +494,13 @@ fn service_fields_that_do_not_apply_are_noted_and_hostnames_are_kept() {
     let named = details(&KUBECTL.replace("nodeName: node-1", "hostname: checkout-1"));
     assert_eq!(named.hosts, [("checkout-1".into(), IpAddr::from([10, 1, 2, 3]))]);
 }
+
+#[test]
+fn a_label_or_annotation_without_a_value_is_empty_text() {
+    let service = |metadata: &str| SERVICE.replace("namespace: shop", &format!("namespace: shop, {metadata}"));
+    for metadata in ["annotations: {owner: }", "labels: {team: null}", "annotations: null, labels: null"] {
+        check(&service(metadata), &["checkout.shop:80 -"]);
+    }
+    let error = parse("test.yaml", &service("annotations: {portolan.dev/weight: }")).map(drop).unwrap_err();
+    assert!(error.to_string().contains("portolan.dev/weight: `` is not a whole number"), "{error}");
+}
