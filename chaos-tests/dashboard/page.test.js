@@ -169,7 +169,7 @@ test('three control planes', async (t) => {
     }
     await screenshot(page, 'partition');
     await page.goto(`${url}#/drains`);
-    await shows(panel(page, 'Drains'), /region=west/);
+    await shows(panel(page, 'Drains'), /region=west.*Complete 100% (Yes|No|Unknown)/);
     await page.goto(`${url}#/what-if?scope=region%3Dnorth`);
     await shows(panel(page, 'Prediction'), /north-a\/north 2 → 0/);
     await page.goto(`${url}#/`);

@@ -56,11 +56,13 @@ fn purpose(object: &Value) -> String {
     targets.collect::<Vec<_>>().join(", ")
 }
 
-/// A Drain's phase, and the traffic that its scope still receives.
+/// A Drain's phase, the traffic that its scope still receives, and why a complete one is not `Drained`.
 fn progress(status: &Value) -> String {
+    let mut conditions = status["conditions"].as_array().into_iter().flatten();
+    let undrained = conditions.find(|it| it["type"] == "Drained" && it["status"] != "True");
     let way = match (status["phase"].as_str(), &status["percent"]) {
         (None, _) => return String::new(),
-        (Some("Complete"), _) => None,
+        (Some("Complete"), _) => undrained.map(|it| format!("not drained: {}", text(&it["reason"]))),
         (Some(phase @ ("Ramping" | "Restoring")), percent) => Some(format!("{} {percent}%", phase.to_lowercase())),
         (Some(phase), _) => Some(phase.to_lowercase()),
     };
@@ -163,6 +165,16 @@ mod tests {
                 ]},
             }),
         ]
+    }
+
+    #[test]
+    fn a_complete_drain_without_new_calls_is_not_shown_as_drained_until_it_is() {
+        let shown = |is: &str| {
+            let conditions = [json!({"type": "Drained", "status": is, "reason": "OpenCalls"})];
+            progress(&json!({"phase": "Complete", "remainingRequestsPerSecond": 0, "conditions": conditions}))
+        };
+        assert_eq!(shown("Unknown"), " (not drained: OpenCalls, 0 rps left)");
+        assert_eq!(shown("True"), " (0 rps left)");
     }
 
     #[test]

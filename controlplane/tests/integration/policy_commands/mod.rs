@@ -243,6 +243,8 @@ async fn a_drain_moves_traffic_away_and_undrain_gives_it_back() {
     assert_eq!(drained, format!("Drain/zone-us-east-1a created at r{}\n", revision(&drained)));
     portolan.own_share_becomes(0.0).await;
 
+    let waited = portolan.run(&[&drain[..], &["--wait", "--timeout", "1m"]].concat(), "").await;
+    assert!(waited.status == 0 && waited.err.ends_with("100%; Drained: True (Drained)\n"), "{waited:?}");
     let listed = portolan.ok(&["policy", "list", "--kind", "drain", "-o", "wide"], "").await;
     let line = listed.lines().nth(1).unwrap_or_default();
     let cells: Vec<&str> = line.split("  ").map(str::trim).filter(|cell| !cell.is_empty()).collect();
@@ -284,6 +286,9 @@ async fn a_drain_first_names_the_services_that_it_would_leave_without_endpoints(
     let forced = portolan.run(&["drain", "zone=us-east-1b", "--reason", "x", "--force"], "").await;
     assert_eq!(forced.status, 0, "{forced:?}");
     assert!(forced.err.starts_with("portolan: warning: the drain leaves cart.shop without"), "{forced:?}");
+    let wait = "drain zone=us-east-1b --reason x --force --over 0s --wait --accept-unknown --timeout 3s";
+    let waited = portolan.run(&Vec::from_iter(wait.split(' ')), "").await;
+    assert!(waited.status == 1 && waited.err.contains("zone=us-east-1b is not drained after 3s"), "{waited:?}");
     portolan.running.stop().await;
 }
 

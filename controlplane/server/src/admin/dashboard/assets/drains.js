@@ -13,8 +13,10 @@ import { NONE, age, rate, time } from './format.js';
  * @typedef {object} Drain
  * @property {{name: string}} metadata
  * @property {{scope: Scope, services?: string[], reason: string, endTime?: string}} spec
- * @property {{phase: string, percent: number, remainingRequestsPerSecond?: number, by: string, at: string}} status
+ * @property {{phase: string, percent: number, remainingRequestsPerSecond?: number, conditions: Condition[], by: string, at: string}} status
  */
+
+/** @typedef {{type: string, status: string, reason: string, message?: string}} Condition */
 
 /**
  * @typedef {object} Override
@@ -42,6 +44,11 @@ const services = (names) => (names?.length ? names.join(', ') : muted('all'));
 /** @param {{reason: string, by: string, at: string}} it */
 const reason = ({ reason, by, at }) => [h('div', {}, reason), h('small', {}, muted([by, time(at)].filter(Boolean).join(' · ')))];
 
+/** @param {Condition} [it] */
+const drained = (it) => (it?.status === 'True'
+  ? badge('info', 'Yes')
+  : [h('div', {}, badge('warn', it?.status === 'False' ? 'No' : 'Unknown')), h('small', {}, muted(it?.message ?? it?.reason ?? ''))]);
+
 /** @param {Page} page */
 export function drains(page) {
   /** @type {Feed<{items: Drain[]}>} */
@@ -55,7 +62,8 @@ export function drains(page) {
         ['Scope', (it) => [h('div', {}, h('b', {}, scope(it.spec.scope))), h('small', {}, muted(it.metadata.name))]],
         ['Services', (it) => services(it.spec.services), 'prose'],
         ['Phase', (it) => badge(TONES[it.status.phase] ?? 'plain', it.status.phase)],
-        ['Drained', (it) => h('span', { class: 'share' }, h('b', {}, `${it.status.percent}%`), bar(it.status.percent / 100))],
+        ['Progress', (it) => h('span', { class: 'share' }, h('b', {}, `${it.status.percent}%`), bar(it.status.percent / 100))],
+        ['Drained', (it) => drained(it.status.conditions.find(({ type }) => type === 'Drained')), 'prose'],
         ['Remaining', (it) => rate(it.status.remainingRequestsPerSecond), 'number'],
         ['Ends', (it) => (it.spec.endTime ? time(it.spec.endTime) : NONE)],
         ['Reason', (it) => reason({ ...it.status, reason: it.spec.reason }), 'prose'],
