@@ -8,6 +8,8 @@ pub mod catalog;
 #[allow(clippy::unwrap_used, reason = "test fixtures, where a panic fails the test")]
 pub mod fixtures;
 pub mod gateway;
+#[doc(hidden)]
+pub mod measurement;
 pub mod overrides;
 #[doc(hidden)]
 pub mod policy;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use jiff::Timestamp;
-use portolan_core::policy::drain::measurement::{Measurement, Measurements, Subject};
+use portolan_core::measurement::{Measurement, Measurements, Subject};
 use portolan_federation::Federation;
 use portolan_topology::names::{ClusterName, NodeName};
 use portolan_xds::lrs::drains::DrainMeter;

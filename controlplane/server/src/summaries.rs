@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use portolan_core::policy::drain::measurement::MAX_AGE;
+use portolan_core::measurement::MAX_AGE;
 use portolan_federation::Federation;
 use portolan_federation::exchange::{Entries, Snapshot};
 use portolan_topology::names::{ClusterName, NodeName};

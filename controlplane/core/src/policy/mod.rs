@@ -24,7 +24,6 @@ use portolan_topology::topology::Topology;
 use tokio::sync::watch;
 
 use self::agreement::Agreement;
-use self::drain::measurement::{MAX_AGE, Measurements, Subject};
 use self::refusal::Class;
 pub use self::refusal::Refusal;
 use self::status::Known;
@@ -32,6 +31,7 @@ pub use self::write::{WriteOptions, Writer, Written};
 use crate::catalog::LiveCatalog;
 use crate::catalog::exports::Exports;
 use crate::catalog::timings::Timings;
+use crate::measurement::{MAX_AGE, Measurements, Subject};
 use crate::overrides::Overrides;
 
 /// Reads and writes policy.

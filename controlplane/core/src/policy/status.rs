@@ -14,9 +14,9 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::agreement::Mismatch;
-use super::drain::measurement::Findings;
 use super::drain::progress::{Measured, Phase, Progress, drains_since, progress};
 use crate::catalog::model::Inputs;
+use crate::measurement::Findings;
 
 /// What an object's status is made from.
 pub struct Known<'a> {

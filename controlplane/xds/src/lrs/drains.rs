@@ -8,7 +8,7 @@ use std::time::Duration;
 use envoy_types::pb::envoy::config::core::v3::Node;
 use parking_lot::Mutex;
 use portolan_core::catalog::served::NameScope;
-use portolan_core::policy::drain::measurement::{Measurement, Subject, WINDOW};
+use portolan_core::measurement::{Measurement, Subject, WINDOW};
 use portolan_topology::names::{ClusterName, Locality};
 use tokio::time::Instant;
 

@@ -5,7 +5,6 @@ pub mod drill;
 #[allow(clippy::unwrap_used, reason = "test fixtures, where a panic fails the test")]
 pub mod fixtures;
 pub mod local;
-pub mod measurement;
 pub(super) mod progress;
 pub(super) mod reach;
 

@@ -1,7 +1,7 @@
 //! A Drain's progress: its phase, the percentage of its scope that is drained, and the traffic that clients in all
 //! clusters still send there. Pure.
 //!
-//! The remaining traffic is measured. For a cluster without a measurement, it is estimated from the plans and that cluster's
+//! The remaining traffic is measured. For a cluster without measured calls, it is estimated from the plans and that cluster's
 //! demand. Ramps are linear, so no plan history is needed: a ramp begins at the Drain's start time or at the last
 //! change of its drain settings, whichever is later.
 
@@ -17,11 +17,11 @@ use portolan_topology::service::LocalServices;
 use portolan_topology::view::{Liveness, ServiceView};
 use serde::Serialize;
 
-use super::measurement::Measurement;
 use super::reach::{Stranded, stranded_at};
 use crate::catalog::PlanKey;
 use crate::catalog::model::{Inputs, intended, port_name};
 use crate::catalog::served::NameScope;
+use crate::measurement::Measurement;
 
 /// How far the share of a partly drained scope may exceed the planned one, because clients pick at random. For a small
 /// share, the limit is a quarter of it.
@@ -109,13 +109,13 @@ pub(crate) fn progress(
             continue;
         }
         let reachable = liveness == Some(Liveness::Fresh);
-        let rate = if let Some(measurement) = measured(&drain.spec, cluster).filter(|_| active && reachable) {
+        let mut rate = None;
+        if let Some(measurement) = measured(&drain.spec, cluster).filter(|_| active && reachable) {
             let allowed = || measurement.total * allowed_share(inputs, set, drain, cluster, now);
             found.still_called |=
                 phase == Phase::Complete && measurement.inside > 0.0 && measurement.inside > allowed();
-            let rate = (measurement.total > 0.0).then_some(measurement.inside);
+            rate = (measurement.total > 0.0).then_some(measurement.inside);
             found.measured.merge(measurement);
-            rate
         } else {
             match (own, reachable) {
                 (true, _) => found.measured.provisional = true,
@@ -125,12 +125,11 @@ pub(crate) fn progress(
                     .add(format!("{cluster} sends no measurement; it may run an older version")),
                 _ => found.measured.unmeasured.add(format!("{cluster} is unreachable")),
             }
-            let plans = planned(inputs, set, drain, cluster, [0, drain.spec.percent], now);
-            plans
-                .into_iter()
-                .map(|(rate, [before, after])| rate * (before + (after - before) * taken))
-                .reduce(|a, b| a + b)
-        };
+        }
+        let rate = rate.or_else(|| {
+            let plans = planned(inputs, set, drain, cluster, [0, drain.spec.percent], now).into_iter();
+            plans.map(|(rate, [before, after])| rate * (before + (after - before) * taken)).reduce(|a, b| a + b)
+        });
         found.remaining = found.remaining.into_iter().chain(rate).reduce(|a, b| a + b);
     }
     found

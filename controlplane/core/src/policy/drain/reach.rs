@@ -135,7 +135,7 @@ fn ready_localities(inputs: &Inputs) -> BTreeMap<ServiceId, BTreeSet<Locality>> 
     localities
 }
 
-pub(super) fn all_drains(set: &PolicySet) -> impl Iterator<Item = &Drain> {
+fn all_drains(set: &PolicySet) -> impl Iterator<Item = &Drain> {
     set.objects.values().filter_map(|stored| match &stored.object {
         PolicyObject::Drain(drain) => Some(drain),
         PolicyObject::TrafficPolicy(_) => None,

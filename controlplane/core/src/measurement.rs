@@ -5,13 +5,11 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use portolan_topology::names::{ClusterName, ServiceId};
-use portolan_topology::policy::model::PolicySet;
+use portolan_topology::policy::model::{PolicyObject, PolicySet};
 use portolan_topology::policy::{DrainSpec, Scope};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
-
-use super::reach::all_drains;
 
 /// The time that a measurement covers.
 pub const WINDOW: Duration = Duration::from_secs(10);
@@ -38,7 +36,10 @@ impl Subject {
 
     /// The subjects of the Drains that are in effect at `now`, by key.
     pub fn all(set: &PolicySet, now: Timestamp) -> BTreeMap<String, Self> {
-        let specs = all_drains(set).map(|drain| &drain.spec);
+        let specs = set.objects.values().filter_map(|stored| match &stored.object {
+            PolicyObject::Drain(drain) => Some(&drain.spec),
+            PolicyObject::TrafficPolicy(_) => None,
+        });
         let active =
             specs.filter(|it| it.start_time.is_none_or(|at| at <= now) && it.end_time.is_none_or(|at| now < at));
         active.map(Self::of).map(|subject| (subject.key(), subject)).collect()
