@@ -140,6 +140,8 @@ silent-node() {
   start_load "$node"
   [ "$(east -n "$check" get pods --selector app=echo -o 'jsonpath={.items[*].spec.nodeName}')" = "$node $node" ]
   for kind in rust grpc-go grpcio; do has "$kind-$zone-b" portolan clients --context kind-east --pod "$pod"; done
+  # The Service must have sent the other zone's clients to their own replica.
+  if has "$other-b" portolan clients --context kind-east --pod "$pod"; then return 1; fi
 
   step silence "$node drops all packets; it runs east's backends and the publisher, $pod"
   silence "$node"

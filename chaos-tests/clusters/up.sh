@@ -174,10 +174,14 @@ END
   start "$node" containerd --config "$directory/containerd.toml"
   within 60 on "$node" ctr version
   start "$node" kubelet --config "$directory/kubelet.yaml" --kubeconfig "$kubeconfig" --node-ip "$(address "$node")" \
-    --node-labels "topology.kubernetes.io/region=$cluster,topology.kubernetes.io/zone=${node%-*}"
+    --node-labels "topology.kubernetes.io/region=$cluster"
   start "$node" kube-proxy --config "$directory/kube-proxy.yaml"
   start "$node" coredns -conf "$directory/Corefile"
   within 120 "$cluster" wait --for condition=Ready "node/$node" --timeout 10s
+  # kube-proxy 1.34 can miss a zone label that its node has when it starts, and then ignores trafficDistribution. It
+  # logs this line once it follows changes of the label.
+  within 60 grep -q 'Starting node config controller' "$logs/$node/kube-proxy.log"
+  "$cluster" label node "$node" "topology.kubernetes.io/zone=${node%-*}"
 }
 
 ip link add lan up type bridge
