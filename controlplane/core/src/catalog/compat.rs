@@ -176,7 +176,7 @@ impl model::Served {
 }
 
 /// A subscription to a query, at Portolan's catalog or at one that a program implements.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub enum Answers {
     /// From [`LiveCatalog`].
     Model(watch::Receiver<model::Served>),

@@ -10,7 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use portolan_core::catalog::served::{Catalog, PortRef, Query, Served};
+use portolan_core::catalog::model::{Answers, Served};
+use portolan_core::catalog::served::{Catalog, PortRef, Query};
 use portolan_core::gateway::conditions::Statuses;
 use portolan_core::gateway::grants::Grants;
 use portolan_core::gateway::listeners::{CertificateState, Certificates};
@@ -116,7 +117,7 @@ struct Stage {
     seen: BTreeMap<ObjectName, Arc<Certificate>>,
     backends: BTreeMap<Backend, Followed>,
     /// The catalog watches of the backends that the last plan added.
-    new_backends: Vec<watch::Receiver<Served>>,
+    new_backends: Vec<Answers>,
     client: Option<Locality>,
     served: BTreeMap<ObjectName, Made>,
     /// Notified when a backend's state or policy changes.
@@ -141,28 +142,29 @@ fn encode(plan: &GatewayPlan, policies: &BTreeMap<Backend, Option<Arc<EffectiveP
 /// The service's effective policy, or the default if the service is absent or not known yet.
 fn policy(served: &Served) -> Arc<EffectivePolicy> {
     match served {
-        Served::Present(service) => service.policy.clone(),
+        Served::Present(service) => Arc::new(service.policy.base.clone()),
         Served::NotYet | Served::Absent => Arc::default(),
     }
 }
 
 /// A catalog watch on a backend.
 struct Followed {
-    slot: watch::Receiver<Served>,
+    slot: Answers,
     _follower: AbortOnDropHandle<()>,
 }
 
 impl Followed {
     fn new(catalog: &dyn Catalog, backend: &Backend, client: &Locality, news: &Arc<Notify>) -> Self {
         let Backend { service, port, scope } = backend.clone();
-        let slot = catalog.watch(Query { service, port, scope, client: client.clone() });
+        let slot = catalog.answers(Query { service, port, scope, client: client.clone() });
         let (mut follower, news) = (slot.clone(), news.clone());
         // Read the baseline before spawning, so that a change before the task first runs still triggers planning.
         let look = |served: &Served| (known(served), policy(served));
-        let mut before = look(&follower.borrow_and_update());
+        let mut before = look(&follower.latest());
         let follower = Tasks::current().spawn_finite("gateway backend watch", async move {
-            while follower.changed().await.is_ok() {
-                let now = look(&follower.borrow_and_update());
+            loop {
+                follower.changed().await;
+                let now = look(&follower.latest());
                 if now != before {
                     news.notify_one();
                 }
@@ -192,8 +194,9 @@ impl Stage {
             self.client = Some(client.clone());
         }
         loop {
-            let of =
-                |backend: &Backend| self.backends.get(backend).map_or(Known::NotYet, |it| known(&it.slot.borrow()));
+            let of = |backend: &Backend| {
+                self.backends.get(backend).map_or(Known::NotYet, |it| known(&it.slot.clone().latest()))
+            };
             let planned = plan_snapshot(objects, &self.certificates, of);
             self.backends.retain(|backend, _| planned.backends.contains(backend));
             let new: Vec<_> = planned.backends.iter().filter(|it| !self.backends.contains_key(it)).cloned().collect();
@@ -211,7 +214,9 @@ impl Stage {
     /// Waits up to [`ARRIVAL`] until the backends that the last plan added exist. Returns whether it added any.
     async fn wait_for_new_backends(&mut self) -> bool {
         let arrivals = self.new_backends.drain(..).map(|mut slot| async move {
-            let _ = slot.wait_for(|served| matches!(served, Served::Present(_))).await;
+            while !matches!(slot.latest(), Served::Present(_)) {
+                slot.changed().await;
+            }
         });
         !timeout(ARRIVAL, join_all(arrivals)).await.is_ok_and(|arrived| arrived.is_empty())
     }
@@ -264,7 +269,7 @@ impl Stage {
         for (name, plan) in gateways {
             let in_force = |backend: &Backend| {
                 let followed = self.backends.get(backend).filter(|_| !pending.contains(backend))?;
-                Some(policy(&followed.slot.borrow()))
+                Some(policy(&followed.slot.clone().latest()))
             };
             let backends = plan.upstreams().into_iter().map(|upstream| &upstream.backend);
             let policies: BTreeMap<_, _> = backends.map(|backend| (backend.clone(), in_force(backend))).collect();
@@ -283,7 +288,7 @@ impl Stage {
 
 #[cfg(test)]
 mod tests {
-    use portolan_core::catalog::served::{NameScope, ServedService};
+    use portolan_core::catalog::served::{NameScope, Served, ServedService};
     use portolan_core::fixtures::{FakeCatalog, place, served, topology};
     use portolan_kube::fixtures::{GATEWAY, objects, snapshot};
 
@@ -305,7 +310,7 @@ mod tests {
                 let planned = tokio::time::timeout(Duration::from_secs(5), news.notified()).await;
                 planned.expect("the plan is made anew");
             }
-            assert_eq!(known(&followed.slot.borrow()), found);
+            assert_eq!(known(&followed.slot.clone().latest()), found);
         }
     }
 
