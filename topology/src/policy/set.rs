@@ -1,5 +1,7 @@
 //! All policy objects of the federation, as the Raft state machine holds them: a pure map with revisions.
 
+mod inherit;
+
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 
