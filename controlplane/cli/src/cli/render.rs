@@ -2,6 +2,7 @@
 
 mod basis;
 mod loads;
+mod routes;
 
 use std::collections::BTreeSet;
 
@@ -15,7 +16,7 @@ use portolan_server::admin::words::plan::{because, because_of_path, caveats, tie
 use portolan_server::admin::words::status::problems;
 use portolan_server::admin::words::{age, state};
 use portolan_server::feedback::paths::percent;
-use portolan_topology::plan::{Carries, PlannedLocality};
+use portolan_topology::plan::{Carries, Plan, PlannedLocality};
 use portolan_topology::service::Health;
 
 use super::format::table;
@@ -241,11 +242,23 @@ pub(super) fn explain(
     Extended { base: explained, extension, .. }: &Extended<Explained, PlanBasis>,
     wide: bool,
 ) -> String {
+    let (mut text, notes) = if extension.rules.is_empty() {
+        (plan_table(&explained.plan, extension, wide) + &basis::figures(extension), caveats(explained, extension))
+    } else {
+        // The service's own plan would mislead: it is shown only where a rule leads to it.
+        (routes::rules(&extension.rules, wide), caveats(&Explained { routes: 0, ..explained.clone() }, extension))
+    };
+    for note in notes {
+        text.push_str(&format!("! {note}\n"));
+    }
+    text
+}
+
+fn plan_table(plan: &Plan, extension: &PlanBasis, wide: bool) -> String {
     let mut header = vec!["TIER", "LOCALITY", "READY", "CARRIES", "SHARE", "BECAUSE"];
     if wide {
         header.splice(5..5, ["PRIORITY", "WEIGHT"]);
     }
-    let plan = &explained.plan;
     let mut rows = Vec::new();
     for planned in plan.by_tier() {
         let mut row = vec![
@@ -263,11 +276,7 @@ pub(super) fn explain(
         row.push(because_of_path(extension, &planned.locality, because(planned, plan)));
         rows.push(row);
     }
-    let mut text = table(&header, &rows) + &basis::figures(extension);
-    for note in caveats(explained, extension) {
-        text.push_str(&format!("! {note}\n"));
-    }
-    text
+    table(&header, &rows)
 }
 
 fn carries(planned: &PlannedLocality) -> String {

@@ -5,7 +5,7 @@ mod reconcile;
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
-use std::ops::Range;
+use std::ops::{Deref, Range};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,6 +25,7 @@ use tokio::sync::watch;
 use self::reconcile::Rotation;
 use super::assemble::{Assembled, Waiting, assemble};
 use super::backlog::{Backlog, Priority};
+use super::call::{Call, Via};
 use super::compat::Slot;
 use super::distinct::Duplicate;
 use super::findings::{Controls, Findings};
@@ -73,6 +74,35 @@ impl PlanKey {
     }
 }
 
+/// Identifies a plan, which may be that of a route's backend.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Key {
+    #[serde(flatten)]
+    pub(super) plan: PlanKey,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    via: Option<Via>,
+}
+
+impl Key {
+    fn is_served(&self) -> bool {
+        self.via.as_ref().is_none_or(|via| via.served)
+    }
+}
+
+impl From<PlanKey> for Key {
+    fn from(plan: PlanKey) -> Self {
+        Self { plan, via: None }
+    }
+}
+
+impl Deref for Key {
+    type Target = PlanKey;
+
+    fn deref(&self) -> &PlanKey {
+        &self.plan
+    }
+}
+
 /// The output of `explain`: the plan that a locality's clients get or would get, and what it omits.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -105,6 +135,8 @@ pub struct Listed {
 #[doc(hidden)]
 pub struct Subscription {
     pub query: Query,
+    /// Set for the backend of a route.
+    pub via: Option<Via>,
     pub served: Arc<ServedService>,
     pub modes: Modes,
 }
@@ -134,9 +166,11 @@ pub(super) struct Core {
     /// When queries without subscribers are next removed.
     sweep: Duration,
     /// The subscribed queries, each with the channel for its answer.
-    slots: BTreeMap<ServiceId, HashMap<Query, Slot>>,
+    slots: BTreeMap<ServiceId, HashMap<Call, Slot>>,
+    /// By dialed service, the subscribed backends that inherit its policy.
+    backends: BTreeMap<ServiceId, BTreeSet<ServiceId>>,
     pub(super) plans: Plans,
-    remembered: HashMap<PlanKey, Remembered>,
+    remembered: HashMap<Key, Remembered>,
     backlog: Backlog,
     seen: Seen,
     rotation: Rotation,
@@ -148,13 +182,13 @@ pub(super) struct Core {
     pub(super) replans: u64,
     pub(super) observers: Vec<Arc<dyn Observer>>,
     /// The plans and local services that differ from what is on disk.
-    pub(super) unsaved_plans: BTreeSet<PlanKey>,
+    pub(super) unsaved_plans: BTreeSet<Key>,
     pub(super) unsaved_services: Selection<ServiceId>,
 }
 
 impl Core {
     /// Creates a catalog that resumes the `remembered` plans. All times are since the Unix epoch, on the same clock.
-    pub(super) fn new(inputs: Inputs, remembered: HashMap<PlanKey, Remembered>, now: Duration) -> Self {
+    pub(super) fn new(inputs: Inputs, remembered: HashMap<Key, Remembered>, now: Duration) -> Self {
         Self {
             period: schedule::period(inputs.policy.as_deref(), now),
             plans: Plans::new(inputs.cluster.clone()),
@@ -164,6 +198,7 @@ impl Core {
             settled: false,
             sweep: now + SWEEP,
             slots: BTreeMap::new(),
+            backends: BTreeMap::new(),
             remembered: remembered
                 .into_iter()
                 .map(|(key, Remembered { paced, used })| (key, Remembered { paced: paced.after_restart(now), used }))
@@ -177,6 +212,12 @@ impl Core {
             unsaved_plans: BTreeSet::new(),
             unsaved_services: Selection::all(),
         }
+    }
+
+    /// A catalog without subscriptions, for previews of what `planner` would serve.
+    pub(super) fn of(planner: Planner) -> Self {
+        let inputs = Inputs { policy: None, ..planner.inputs.clone() };
+        Self { planner, ..Self::new(inputs, HashMap::new(), Duration::ZERO) }
     }
 
     /// The planner's inputs.
@@ -288,29 +329,40 @@ impl Core {
         if self.slots.contains_key(service) {
             self.backlog.push(service, priority, now);
         }
+        // The name of the dialed port selects the policy that they inherit.
+        for backend in self.backends.get(service).into_iter().flatten() {
+            self.backlog.push(backend, Priority::Bulk, now);
+        }
     }
 
-    /// Queues every watched service that is `concerned` as bulk work.
+    /// Queues every watched service that is `concerned`, or inherits from one that is, as bulk work.
     fn queue_all(&mut self, concerned: impl Fn(&ServiceId) -> bool, now: Duration) {
+        let inheriting = self.backends.iter().filter(|(dialed, _)| concerned(dialed)).flat_map(|(_, it)| it);
         self.slots
             .keys()
             .filter(|it| concerned(it))
+            .chain(inheriting)
             .for_each(|service| self.backlog.push(service, Priority::Bulk, now));
     }
 
     /// The subscriptions of each service that was planned, or lost a subscriber, since the last call.
     pub(super) fn take_planned(&mut self, now: Duration) -> Vec<(ServiceId, Vec<Subscription>)> {
         let services = std::mem::take(&mut self.planned);
-        let subscription = |query: &Query| {
-            let planned = self.plans.get(&plan_key(query, self.port_of(query, now)?))?;
+        let subscription = |call: &Call| {
+            let planned = self.plans.get(&Some(plan_key(call, self.port_of(call, now)?)).filter(Key::is_served)?)?;
             Some(Subscription {
-                query: query.clone(),
+                query: call.query.clone(),
+                via: call.via.clone(),
                 served: planned.served.clone(),
                 modes: planned.served.policy.modes,
             })
         };
-        let of =
-            |service| self.slots.get(service).into_iter().flat_map(HashMap::keys).filter_map(subscription).collect();
+        let of = |service| {
+            let mut calls: Vec<_> = self.slots.get(service).into_iter().flat_map(HashMap::keys).collect();
+            // A locality has one estimator, which takes the last plan. A backend's calls mostly come through its routes.
+            calls.sort_by_key(|call| &call.via);
+            calls.into_iter().filter_map(subscription).collect()
+        };
         services.iter().map(|service| (service.clone(), of(service))).collect()
     }
 
@@ -320,6 +372,7 @@ impl Core {
     }
 
     pub(super) fn basis(&self, key: &PlanKey, now: Duration) -> Basis {
+        let key = &Key::from(key.clone());
         let unwatched =
             || self.plan(std::slice::from_ref(key), now, Waiting::Counted).pop().map(|it| it.further_regions);
         let further_regions = self.plans.get(key).map(|planned| planned.further_regions).or_else(unwatched);
@@ -373,7 +426,8 @@ impl Core {
     }
 
     /// Subscribes to `query`. The receiver has an answer immediately.
-    pub(super) fn watch(&mut self, query: Query, now: Duration) -> watch::Receiver<Served> {
+    pub(super) fn watch(&mut self, query: impl Into<Call>, now: Duration) -> watch::Receiver<Served> {
+        let query: Call = query.into();
         let slot = self.slots.get(&query.service).and_then(|slots| slots.get(&query));
         // A query that has lost all subscribers is planned again below, and keeps its ramp state.
         if let Some(slot) = slot.filter(|slot| slot.is_watched()) {
@@ -392,6 +446,9 @@ impl Core {
             Some(slots) => self.update_answers(slots.iter().filter(|(other, _)| other.client == query.client), now),
             None => self.rotation.add(query.service.clone()),
         }
+        if let Some(via) = &query.via {
+            self.backends.entry(via.dialed.service.clone()).or_default().insert(query.service.clone());
+        }
         let slot = Slot::new(served);
         let receiver = slot.sender.subscribe();
         self.slots.entry(query.service.clone()).or_default().insert(query, slot);
@@ -399,7 +456,7 @@ impl Core {
     }
 
     /// The channel of a subscribed query.
-    pub(super) fn slot(&mut self, query: &Query) -> Option<&mut Slot> {
+    pub(super) fn slot(&mut self, query: &Call) -> Option<&mut Slot> {
         self.slots.get_mut(&query.service)?.get_mut(query)
     }
 
@@ -409,13 +466,13 @@ impl Core {
     }
 
     /// The ramp state of one plan, for resuming after a restart. A watched plan counts as used at `now`.
-    pub(super) fn remembered(&self, key: &PlanKey, now: Duration) -> Option<Remembered> {
+    pub(super) fn remembered(&self, key: &Key, now: Duration) -> Option<Remembered> {
         let watched = self.plans.get(key).map(|plan| Remembered { paced: plan.paced.clone(), used: now });
         watched.or_else(|| self.remembered.get(key).cloned())
     }
 
     /// The ramp state of every plan.
-    pub(super) fn to_remember(&self, now: Duration) -> BTreeMap<PlanKey, Remembered> {
+    pub(super) fn to_remember(&self, now: Duration) -> BTreeMap<Key, Remembered> {
         let keys = self.plans.iter().map(|(key, _)| key).chain(self.remembered.keys());
         keys.filter_map(|key| Some((key.clone(), self.remembered(key, now)?))).collect()
     }
@@ -423,7 +480,7 @@ impl Core {
     /// Explains the plan that is or would be served for `query`. `None` if the name does not resolve.
     pub(super) fn explain(&self, query: &Query, now: Duration) -> Option<Explanation> {
         let Meaning::Port(port) = self.resolve(query, now) else { return None };
-        let key = plan_key(query, port);
+        let key = plan_key(&query.clone().into(), port);
         if let Some(planned) = self.plans.get(&key) {
             return Some(Explanation {
                 port,
@@ -435,8 +492,24 @@ impl Core {
         }
         let planned = self.plan(&[key], now, Waiting::Counted).pop()?;
         let waiting = BTreeSet::new();
-        let plan = standby_set::trim(&planned.paced.plan, |locality| planned.regions.contains(&locality.region));
-        Some(Explanation { port, plan, watched: false, duplicates: planned.duplicates, waiting })
+        Some(Explanation { port, plan: planned.expected(), watched: false, duplicates: planned.duplicates, waiting })
+    }
+
+    /// The answer that is or would be served for `call`. An unwatched plan includes localities without their endpoints.
+    pub(super) fn preview(&self, call: &Call, now: Duration) -> Served {
+        let Some(port) = self.port_of(call, now) else { return self.answer(call, now) };
+        let key = plan_key(call, port);
+        if let Some(planned) = self.plans.get(&key) {
+            return Served::Present(planned.served.clone());
+        }
+        let Some(planned) = self.plan(&[key], now, Waiting::Counted).pop() else { return Served::NotYet };
+        Served::Present(Arc::new(ServedService { plan: planned.expected(), ..ServedService::clone(&planned.served) }))
+    }
+
+    /// Whether some client subscribes to the federated name of `service`.
+    pub(super) fn is_dialed(&self, service: &ServiceId) -> bool {
+        let mut calls = self.slots.get(service).into_iter().flat_map(HashMap::keys);
+        calls.any(|call| call.via.is_none() && call.scope == NameScope::Federation)
     }
 
     /// The addresses that are listed in two localities of some plan.
@@ -451,7 +524,8 @@ impl Core {
     /// The endpoints for `query`, without running the planner.
     pub(super) fn endpoints(&self, query: &Query, now: Duration) -> Option<Listed> {
         let Meaning::Port(port) = self.resolve(query, now) else { return None };
-        let Assembled { endpoints, waiting, .. } = assemble(self.inputs(), &plan_key(query, port), Waiting::LeftOut);
+        let key = plan_key(&query.clone().into(), port);
+        let Assembled { endpoints, waiting, .. } = assemble(self.inputs(), &key, Waiting::LeftOut);
         Some(Listed { port, endpoints, waiting })
     }
 
@@ -484,18 +558,22 @@ impl Core {
         localities
     }
 
-    fn update_answers<'a>(&self, slots: impl IntoIterator<Item = (&'a Query, &'a Slot)>, now: Duration) {
+    fn update_answers<'a>(&self, slots: impl IntoIterator<Item = (&'a Call, &'a Slot)>, now: Duration) {
         for (query, slot) in slots {
             slot.publish(self.answer(query, now));
         }
     }
 
-    /// The plans that answer `queries` of one service, in groups that share a solve: by port, scope and client cluster.
-    fn groups<'a>(&self, queries: impl IntoIterator<Item = &'a Query>, now: Duration) -> Vec<Vec<PlanKey>> {
-        let mut groups: BTreeMap<_, BTreeSet<PlanKey>> = BTreeMap::new();
+    /// The plans that answer `queries` of one service, in groups that share a solve: by port, scope, client cluster
+    /// and route.
+    fn groups<'a>(&self, queries: impl IntoIterator<Item = &'a Call>, now: Duration) -> Vec<Vec<Key>> {
+        let mut groups: BTreeMap<_, BTreeSet<Key>> = BTreeMap::new();
         for query in queries {
             if let Some(port) = self.port_of(query, now) {
-                groups.entry((port, query.scope, &query.client.cluster)).or_default().insert(plan_key(query, port));
+                groups
+                    .entry((port, query.scope, &query.client.cluster, &query.via))
+                    .or_default()
+                    .insert(plan_key(query, port));
             }
         }
         groups.into_values().map(Vec::from_iter).collect()
@@ -505,7 +583,7 @@ impl Core {
     fn replan<'a>(
         &mut self,
         service: &ServiceId,
-        queries: impl IntoIterator<Item = &'a Query>,
+        queries: impl IntoIterator<Item = &'a Call>,
         since: Duration,
         now: Duration,
     ) -> usize {
@@ -522,9 +600,9 @@ impl Core {
                 if !planned.unanswered {
                     self.remembered.remove(&key);
                     let before = before.filter(|before| !before.unanswered).map(|before| before.served.clone());
-                    if before.as_ref() != Some(&planned.served) {
+                    if key.is_served() && before.as_ref() != Some(&planned.served) {
                         let (after, waited) = (planned.served.clone(), now.saturating_sub(since));
-                        replanned.push(Replanned { key: key.clone(), before, after, waited });
+                        replanned.push(Replanned { key: key.plan.clone(), before, after, waited });
                     }
                 }
                 self.plans.insert(key, planned, now);
@@ -535,7 +613,7 @@ impl Core {
     }
 
     /// The answer to `query`, from the plan in effect.
-    fn answer(&self, query: &Query, now: Duration) -> Served {
+    fn answer(&self, query: &Call, now: Duration) -> Served {
         let key = match self.resolve(query, now) {
             Meaning::Port(port) => plan_key(query, port),
             Meaning::Absent => return Served::Absent,
@@ -548,9 +626,10 @@ impl Core {
     }
 
     /// The plans of `keys`, which differ only in the client's zone.
-    fn plan(&self, keys: &[PlanKey], now: Duration, waiting: Waiting) -> Vec<Planned> {
+    fn plan(&self, keys: &[Key], now: Duration, waiting: Waiting) -> Vec<Planned> {
         let Some(first) = keys.first() else { return Vec::new() };
-        let complete = self.planner.prepare(first, now, Waiting::Counted);
+        let dialed = first.via.as_ref().map(|via| &via.dialed);
+        let complete = self.planner.prepare_via(first, dialed, now, Waiting::Counted);
         if !complete.duplicates.is_empty() && keys.len() > 1 {
             // Which locality keeps a duplicate address depends on the zone.
             return keys.chunks(1).flat_map(|key| self.plan(key, now, waiting)).collect();
@@ -558,7 +637,7 @@ impl Core {
         let (topology, missing) = (&self.inputs().topology, &complete.assembled.waiting);
         let (solution, listed) = (complete.solve(topology), OnceCell::new());
         let listed_solution = OnceCell::new();
-        let plan = |key: &PlanKey| {
+        let plan = |key: &Key| {
             let wanted = solution.plan(&key.client);
             let standby_set = complete.standby_set(&wanted);
             if waiting == Waiting::Counted || !missing.iter().any(|locality| standby_set.contains(&locality.region)) {
@@ -567,7 +646,8 @@ impl Core {
             // Until all lists in the standby set have arrived, the plan uses only the endpoints received so far.
             let awaits_share =
                 wanted.priorities.iter().flatten().any(|it| it.share > 0.0 && missing.contains(&it.locality));
-            let listed: &Prepared = listed.get_or_init(|| self.planner.prepare(first, now, Waiting::LeftOut));
+            let listed: &Prepared =
+                listed.get_or_init(|| self.planner.prepare_via(first, dialed, now, Waiting::LeftOut));
             let interim = listed_solution.get_or_init(|| listed.solve(topology)).plan(&key.client);
             let standby_set = standby_set.into_iter().chain(listed.standby_set(&interim)).collect();
             self.pace(key, &interim, listed, standby_set, awaits_share, now)
@@ -578,7 +658,7 @@ impl Core {
     /// Moves the plan of `key` toward `wanted`. `awaits_share`: a locality will get a share once its endpoints arrive.
     fn pace(
         &self,
-        key: &PlanKey,
+        key: &Key,
         wanted: &Plan,
         prepared: &Prepared,
         mut standby_set: StandbySet,
@@ -648,8 +728,12 @@ impl Core {
         }
         self.slots.retain(|_, slots| !slots.is_empty());
         self.rotation.retain(|service| self.slots.contains_key(service));
-        let mut used: HashSet<PlanKey> = HashSet::new();
+        self.backends.clear();
+        let mut used: HashSet<Key> = HashSet::new();
         for query in self.slots.values().flat_map(HashMap::keys) {
+            if let Some(via) = &query.via {
+                self.backends.entry(via.dialed.service.clone()).or_default().insert(query.service.clone());
+            }
             if let Meaning::Port(port) = self.resolve(query, now) {
                 used.insert(plan_key(query, port));
             }
@@ -671,8 +755,9 @@ pub fn intended(inputs: &Inputs, key: &PlanKey, policy: &EffectivePolicy) -> (Pl
     (target(&view, &key.client, &inputs.topology, policy), view)
 }
 
-fn plan_key(query: &Query, port: u16) -> PlanKey {
-    PlanKey { service: query.service.clone(), port, scope: query.scope, client: query.client.clone() }
+fn plan_key(call: &Call, port: u16) -> Key {
+    let plan = PlanKey { service: call.service.clone(), port, scope: call.scope, client: call.client.clone() };
+    Key { plan, via: call.via.clone() }
 }
 
 /// Combines `plan` with its endpoints. Unchanged endpoint lists share their allocation with `before`.

@@ -20,6 +20,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::call::{Call, RouteTable};
 use super::core::{Core, Explanation, Listed, PlanKey, Subscription, since_epoch};
 use super::distinct::Duplicate;
 use super::findings::{Controls, Findings};
@@ -405,20 +406,39 @@ fn completed(shown: Arc<LocalServices>, last: &mut Option<Last>) -> Arc<LocalSer
 impl LiveCatalog {
     /// Subscribes to `query`. The receiver always holds the latest answer, and keeps the subscription alive.
     #[doc(hidden)]
-    pub fn subscribe(&self, query: Query) -> watch::Receiver<Served> {
+    pub fn subscribe(&self, query: impl Into<Call>) -> watch::Receiver<Served> {
         let receiver = self.step(|core, now| core.watch(query, now));
         self.asked.notify_one();
         receiver
+    }
+
+    /// The plan that is or would be served for `call`, without subscribing to it.
+    #[doc(hidden)]
+    pub fn preview(&self, call: &Call) -> Served {
+        self.lock().preview(call, self.clock.now())
+    }
+
+    /// Whether some client dials the federated name of `service`.
+    pub(super) fn is_dialed(&self, service: &ServiceId) -> bool {
+        self.core.lock().is_dialed(service)
     }
 }
 
 impl Catalog for LiveCatalog {
     fn watch(&self, query: Query) -> watch::Receiver<super::served::Served> {
         let _subscription = self.subscribe(query.clone());
-        self.core.lock().slot(&query).expect("a query with a subscriber has a slot").subscribe_released()
+        self.core.lock().slot(&query.into()).expect("a query with a subscriber has a slot").subscribe_released()
     }
 
     fn answers(&self, query: Query) -> Answers {
         Answers::Model(self.subscribe(query))
+    }
+
+    fn answers_to(&self, call: Call) -> Answers {
+        Answers::Model(self.subscribe(call))
+    }
+
+    fn set_routes(&self, routes: RouteTable) {
+        self.core.lock().planner.routes = Arc::new(routes);
     }
 }

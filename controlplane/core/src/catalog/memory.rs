@@ -16,7 +16,7 @@ use portolan_topology::service::{Endpoint, EndpointsByZone, LocalService, LocalS
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize, Serializer};
 
-use super::core::{PlanKey, Remembered};
+use super::core::{Key, Remembered};
 
 pub const FORMAT: u32 = 1;
 
@@ -104,7 +104,7 @@ pub(super) struct Plans {
     format: u32,
     plans: Vec<PlanEntry>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    removed: Vec<PlanKey>,
+    removed: Vec<Key>,
     /// Every watched plan was in use at this time, including those of earlier writes.
     #[serde(default)]
     saved: Duration,
@@ -113,7 +113,7 @@ pub(super) struct Plans {
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct PlanEntry {
-    key: PlanKey,
+    key: Key,
     paced: Paced,
     used: Duration,
     #[serde(default)]
@@ -122,7 +122,7 @@ struct PlanEntry {
 
 impl Plans {
     /// A plan without a value was removed.
-    pub(super) fn new(plans: impl IntoIterator<Item = (PlanKey, Option<Remembered>)>, now: Duration) -> Self {
+    pub(super) fn new(plans: impl IntoIterator<Item = (Key, Option<Remembered>)>, now: Duration) -> Self {
         let mut record = Self { format: FORMAT, plans: Vec::new(), removed: Vec::new(), saved: now };
         for (key, plan) in plans {
             match plan {
@@ -136,7 +136,7 @@ impl Plans {
     }
 }
 
-pub(super) fn load_plans(disk: &dyn Disk) -> Result<HashMap<PlanKey, Remembered>, MemoryError> {
+pub(super) fn load_plans(disk: &dyn Disk) -> Result<HashMap<Key, Remembered>, MemoryError> {
     let (mut entries, mut last) = (HashMap::new(), Duration::ZERO);
     for Plans { plans, removed, saved, .. } in read_all(disk, PLANS)? {
         removed.iter().for_each(|key| drop(entries.remove(key)));

@@ -7,6 +7,8 @@ mod answer;
 mod arrivals;
 mod assemble;
 mod backlog;
+#[doc(hidden)]
+pub mod call;
 mod compat;
 mod core;
 #[doc(hidden)]

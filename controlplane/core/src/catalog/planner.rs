@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use portolan_topology::feedback::{Feedback, Limit, Mode, Modes};
-use portolan_topology::names::{ClusterName, Locality, ServiceId};
+use portolan_topology::names::{ClusterName, Locality, ServiceId, ServicePort};
 use portolan_topology::plan::{Load, Plan, Solution, target};
 use portolan_topology::policy::Warmup;
 use portolan_topology::policy::model::{Effective, PolicySet};
@@ -13,11 +13,13 @@ use portolan_topology::topology::Topology;
 
 use super::arrivals::Arrivals;
 use super::assemble::{Assembled, Waiting, assemble, listed_regions};
+use super::call::RouteTable;
 use super::core::{PlanKey, timestamp};
 use super::distinct::{Duplicate, has_duplicates, keep_nearest};
 use super::findings::{AllFindings, Controls};
 use super::inputs::Inputs;
 use super::policies::Index;
+use super::ports::Reference;
 use super::resolve::port_name;
 use super::served::NameScope;
 use super::standby_set::{self, StandbySet};
@@ -42,6 +44,7 @@ pub struct Basis {
 }
 
 /// The planner's inputs. Without duplicate addresses, they are the same for all clients of one cluster.
+#[derive(Clone)]
 pub(super) struct Prepared {
     pub(super) assembled: Assembled,
     pub(super) policy: Effective,
@@ -79,6 +82,8 @@ pub struct Planner {
     pub(super) arrivals: Arrivals,
     /// The last wall clock reading, and the catalog time at which it was taken.
     pub(super) wall: (Duration, Duration),
+    /// The routes of this cluster's clients. Only predictions read them: a subscription names the dialed service itself.
+    pub(super) routes: Arc<RouteTable>,
     /// The index of the policy in `inputs`.
     index: Arc<Index>,
 }
@@ -87,7 +92,7 @@ impl Planner {
     pub(super) fn new(inputs: Inputs, now: Duration) -> Self {
         let index = Arc::new(inputs.policy.as_deref().map(Index::of).unwrap_or_default());
         let (findings, controls, arrivals) = Default::default();
-        Self { inputs, findings, controls, arrivals, wall: (now, now), index }
+        Self { inputs, findings, controls, arrivals, wall: (now, now), routes: Arc::default(), index }
     }
 
     /// Replaces the policy objects, and returns the previous ones.
@@ -103,25 +108,48 @@ impl Planner {
     }
 
     fn policy(&self, service: &ServiceId, port: Option<&str>, now: Duration) -> Effective {
-        let relevant = self.inputs.policy.as_ref().map(|set| self.index.relevant(set, service));
+        let relevant = self.inputs.policy.as_ref().map(|set| self.index.relevant(set, &[service]));
         relevant.map(|set| set.effective(service, port, timestamp(self.wall_at(now)))).unwrap_or_default()
     }
 
+    fn inherited(&self, backend: (&ServiceId, Option<&str>), dialed: &ServicePort, now: Duration) -> Effective {
+        let ServicePort { service, port } = dialed;
+        let port = Reference::find(&self.inputs, service, *port).and_then(|it| it.port.name.as_deref());
+        let relevant = self.inputs.policy.as_ref().map(|set| self.index.relevant(set, &[backend.0, service]));
+        relevant.map(|set| set.inherited(backend, (service, port), timestamp(self.wall_at(now)))).unwrap_or_default()
+    }
+
     pub(super) fn prepare(&self, key: &PlanKey, now: Duration, waiting: Waiting) -> Prepared {
+        self.prepare_via(key, None, now, waiting)
+    }
+
+    /// Like [`Planner::prepare`], for the calls that a route of `dialed` sends to the service of `key`.
+    pub(super) fn prepare_via(
+        &self,
+        key: &PlanKey,
+        dialed: Option<&ServicePort>,
+        now: Duration,
+        waiting: Waiting,
+    ) -> Prepared {
         let Inputs { cluster, topology, .. } = &self.inputs;
         let port = port_name(&self.inputs, key);
-        let mut policy = self.policy(&key.service, port, now);
+        let mut policy = match dialed {
+            None => self.policy(&key.service, port, now),
+            Some(dialed) => self.inherited((&key.service, port), dialed, now),
+        };
+        let services = || [&key.service].into_iter().chain(dialed.map(|dialed| &dialed.service));
         // The local Service's warm-up annotation applies unless a policy sets `warmup`.
         let annotated = || self.inputs.local.services.get(&key.service)?.warmup;
         let window = |window| Warmup { window, ..Warmup::default() };
         policy.warmup = policy.warmup.or_else(|| annotated().map(window));
         if key.client.cluster == *cluster {
-            policy.drains.extend(self.controls.overrides.drains(&key.service));
+            policy.drains.extend(services().flat_map(|service| self.controls.overrides.drains(service)));
         }
         let mut assembled = assemble(&self.inputs, key, waiting);
         let sharded = assembled.endpoints.values().flatten().any(|endpoint| endpoint.shard.is_some());
         let Controls { defaults, old_cluster, overrides } = &self.controls;
-        policy.modes = overrides.modes(&key.service, policy.resolve_modes(*defaults, *old_cluster, sharded));
+        let modes = policy.resolve_modes(*defaults, *old_cluster, sharded);
+        policy.modes = services().fold(modes, |modes, service| overrides.modes(service, modes));
         let feedback = self.findings.feedback(&self.inputs, key, policy.modes);
         let mut local_demand = self.findings.local_demand(&self.inputs, &key.service);
         if key.scope == NameScope::Cluster {

@@ -8,13 +8,14 @@ use std::time::Duration;
 use portolan_federation::model::Wanted;
 use portolan_topology::changes::Selection;
 use portolan_topology::names::{ClusterName, Locality, RegionName, ServiceId, ServicePort};
-use portolan_topology::plan::Paced;
+use portolan_topology::plan::{Paced, Plan};
 use tokio::sync::watch;
 
-use super::core::PlanKey;
+use super::core::Key;
 use super::distinct::Duplicate;
 use super::model::ServedService;
 use super::served::NameScope;
+use super::standby_set;
 
 /// A plan and the answer that is served from it.
 pub(super) struct Planned {
@@ -36,6 +37,11 @@ pub(super) struct Planned {
 }
 
 impl Planned {
+    /// The plan that is served once all endpoint lists have arrived.
+    pub(super) fn expected(&self) -> Plan {
+        standby_set::trim(&self.paced.plan, |locality| self.regions.contains(&locality.region))
+    }
+
     /// Whether a locality of `cluster` has a share.
     pub(super) fn sends_to(&self, cluster: &ClusterName) -> bool {
         self.paced.plan.priorities.iter().flatten().any(|entry| entry.share > 0.0 && entry.locality.cluster == *cluster)
@@ -46,9 +52,9 @@ impl Planned {
 pub(super) struct Plans {
     /// The local cluster, whose endpoints need no list.
     cluster: ClusterName,
-    plans: HashMap<PlanKey, Planned>,
+    plans: HashMap<Key, Planned>,
     /// The plans that have a timer, ordered by its deadline.
-    wakes: BTreeSet<(Duration, PlanKey)>,
+    wakes: BTreeSet<(Duration, Key)>,
     /// The lists that plans need: since when, and from which regions.
     needed: HashMap<ServicePort, (Duration, Selection<RegionName>)>,
     /// The needed lists as published to the tasks that fetch them, without and with their regions.
@@ -72,11 +78,11 @@ impl Plans {
         }
     }
 
-    pub(super) fn get(&self, key: &PlanKey) -> Option<&Planned> {
+    pub(super) fn get(&self, key: &Key) -> Option<&Planned> {
         self.plans.get(key)
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&PlanKey, &Planned)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&Key, &Planned)> {
         self.plans.iter()
     }
 
@@ -100,7 +106,7 @@ impl Plans {
     }
 
     /// Adds or replaces a plan. Call [`Plans::publish_wanted`] afterward to publish the lists that it needs.
-    pub(super) fn insert(&mut self, key: PlanKey, planned: Planned, now: Duration) {
+    pub(super) fn insert(&mut self, key: Key, planned: Planned, now: Duration) {
         for list in needed_lists(&self.cluster, &key, &planned) {
             let (_, regions) = self.needed.entry(list.clone()).or_insert_with(|| (now, Selection::default()));
             if regions.add(&planned.regions) {
@@ -142,13 +148,13 @@ impl Plans {
             if let Some(planned) = self.plans.get_mut(&key) {
                 planned.wake = None;
             }
-            services.insert(key.service);
+            services.insert(key.plan.service);
         }
         services
     }
 
     /// Removes and returns the plans that are not `used`. Unlike other updates, this scans all plans.
-    pub(super) fn take_unused(&mut self, used: &HashSet<PlanKey>) -> Vec<(PlanKey, Planned)> {
+    pub(super) fn take_unused(&mut self, used: &HashSet<Key>) -> Vec<(Key, Planned)> {
         let unused = self.plans.extract_if(|key, _| !used.contains(key)).collect();
         self.wakes.retain(|(_, key)| used.contains(key));
         let mut needed = Wanted::new();
@@ -171,7 +177,7 @@ impl Plans {
 /// The endpoint lists that a plan in the control plane of `cluster` needs.
 fn needed_lists<'a>(
     cluster: &ClusterName,
-    key: &'a PlanKey,
+    key: &'a Key,
     planned: &'a Planned,
 ) -> impl Iterator<Item = ServicePort> + use<'a> {
     let needs_any = key.scope == NameScope::Federation || key.client.cluster != *cluster;

@@ -45,9 +45,10 @@ impl Index {
         index
     }
 
-    /// The part of the indexed `set` that may apply to `service`.
-    pub(super) fn relevant(&self, set: &PolicySet, service: &ServiceId) -> PolicySet {
-        let keys = including(service).into_iter().filter_map(|target| self.0.get(&target)).flatten();
+    /// The part of the indexed `set` that may apply to any of `services`.
+    pub(super) fn relevant(&self, set: &PolicySet, services: &[&ServiceId]) -> PolicySet {
+        let keys =
+            services.iter().flat_map(|service| including(service)).filter_map(|target| self.0.get(&target)).flatten();
         let objects = keys.filter_map(|key| Some((key.clone(), set.objects.get(key)?.clone())));
         PolicySet { revision: set.revision, objects: objects.collect() }
     }

@@ -78,7 +78,7 @@ fn own_share(served: &Served) -> f64 {
     entries.filter(|planned| planned.locality == place("a")).map(|planned| planned.share).sum()
 }
 
-fn remembered(core: &Core, now: Duration) -> HashMap<super::PlanKey, Remembered> {
+fn remembered(core: &Core, now: Duration) -> HashMap<super::core::Key, Remembered> {
     core.to_remember(now).into_iter().collect()
 }
 

@@ -105,4 +105,14 @@ pub trait Catalog: Send + Sync + 'static {
     fn answers(&self, query: Query) -> super::model::Answers {
         super::model::Answers::Released(self.watch(query))
     }
+
+    /// Like [`Self::answers`], for a service that may be reached through a route.
+    #[doc(hidden)]
+    fn answers_to(&self, call: super::call::Call) -> super::model::Answers {
+        self.answers(call.query)
+    }
+
+    /// Replaces the routes that predictions take into account.
+    #[doc(hidden)]
+    fn set_routes(&self, _routes: super::call::RouteTable) {}
 }

@@ -2,6 +2,7 @@
 
 mod cases;
 pub mod model;
+mod routed;
 mod service;
 #[cfg(test)]
 mod tests;
@@ -20,6 +21,7 @@ use self::cases::Change;
 pub use self::cases::Scopes;
 pub(crate) use self::cases::check_scope;
 use self::model::{Case, Figures, LostDemand, Outcome, Prediction, Row, ServicePrediction};
+use self::routed::Legs;
 use self::service::Service;
 use super::LiveCatalog;
 use super::model::Inputs;
@@ -75,7 +77,7 @@ impl LiveCatalog {
         cancelled: impl Fn() -> bool,
     ) -> Result<Prediction, Error> {
         let (planner, now) = self.planner();
-        predict(planner, now, question, context, cancelled)
+        predict(planner, now, question, context, |service| self.is_dialed(service), cancelled)
     }
 }
 
@@ -84,6 +86,7 @@ fn predict(
     now: Duration,
     question: &Question,
     context: &Context,
+    is_dialed: impl Fn(&ServiceId) -> bool,
     cancelled: impl Fn() -> bool,
 ) -> Result<Prediction, Error> {
     // Each cluster's local drains are applied to its own clients later.
@@ -101,24 +104,31 @@ fn predict(
         future.inputs.topology = topology.clone();
     }
     let inputs = &present.inputs;
-    if [&present, &future].iter().any(|it| it.inputs.topology.cluster(&inputs.cluster).is_none()) {
+    let [Some(client), Some(_)] = [&present, &future].map(|it| it.inputs.topology.locality(&inputs.cluster, None))
+    else {
         let error = format!("the topology has no cluster `{}`; ask a cluster that it lists", inputs.cluster);
         return Err(Error::Invalid(error));
-    }
+    };
 
     let changes = cases::changes(question, &future.inputs.topology)?;
     let case = |change: &Change| Case { name: change.name(question), localities: Vec::new(), services: Vec::new() };
     let mut cases: Vec<Case> = changes.iter().map(case).collect();
     let mut totals = vec![BTreeMap::new(); cases.len()];
-    for id in services(inputs, question) {
-        let service = |planner| Service::new(planner, now, id, &context.exported, &overrides);
-        let (Some(mut before), Some(mut after)) = (service(&present), service(&future)) else { continue };
-        let before = before.evaluate(&Change::default());
+    let legs = Legs::new(&present, &client, &question.services, now);
+    for id in services(inputs, question).into_iter().chain(legs.backends()).collect::<BTreeSet<_>>() {
+        let called = legs.of(&present, id, &client, is_dialed(id));
+        let called = called.iter().filter_map(|leg| {
+            let service = |planner| Service::new(planner, now, leg, &legs, &context.exported, &overrides);
+            Some((service(&present)?.evaluate(&Change::default()), service(&future)?))
+        });
+        let mut called: Vec<_> = called.collect();
         for ((change, case), totals) in changes.iter().zip(&mut cases).zip(&mut totals) {
             if cancelled() {
                 return Err(Error::Cancelled);
             }
-            let mut prediction = after.compare(&before, change, question.detail);
+            // Demand is not reported by port or dialed name, so each gets all of it, and the worst represents the service.
+            let predictions = called.iter_mut().map(|(before, after)| after.compare(before, change, question.detail));
+            let Some(mut prediction) = predictions.min_by_key(|it| std::cmp::Reverse(it.after.outcome)) else { break };
             prediction.localities.iter().for_each(|row| add(totals, row));
             if !question.detail && prediction.after.outcome == Outcome::Ok {
                 prediction.localities = Vec::new();
@@ -127,7 +137,11 @@ fn predict(
         }
     }
     cases.iter_mut().zip(totals).for_each(|(case, totals)| finish(case, totals));
-    Ok(Prediction { cluster: inputs.cluster.clone(), assumptions: assumptions(inputs, question), cases })
+    let mut assumptions = assumptions(inputs, question);
+    if legs.backends().next().is_some() {
+        assumptions.push("Other clusters have the same routes as this one.".to_owned());
+    }
+    Ok(Prediction { cluster: inputs.cluster.clone(), assumptions, cases })
 }
 
 fn services<'a>(inputs: &'a Inputs, question: &'a Question) -> BTreeSet<&'a ServiceId> {

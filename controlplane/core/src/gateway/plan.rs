@@ -6,10 +6,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use portolan_topology::names::ServiceId;
+use portolan_topology::names::{ServiceId, ServicePort};
 
 use super::hostname::Hostname;
 use super::objects::{Certificate, HeaderModifier, ObjectName};
+use crate::catalog::call::BackendRef;
 use crate::catalog::served::{NameScope, PortRef};
 
 /// A port of a service that routes lead to.
@@ -185,6 +186,22 @@ pub struct ServiceRoute {
     pub plan: RoutePlan,
     /// Whether the state of any of its backends is not known yet.
     pub pending: bool,
+}
+
+impl ServiceRoute {
+    /// The backends of its rule.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn backends(&self) -> Vec<BackendRef> {
+        let Action::Forward(forward) = &self.plan.action else { return Vec::new() };
+        let backend = |Upstream { backend: Backend { service, port, scope }, .. }: &Upstream| match port {
+            PortRef::Number(port) => Some((ServicePort { service: service.clone(), port: *port }, *scope)),
+            PortRef::First | PortRef::Name(_) => None,
+        };
+        let listed =
+            |share: &Share| BackendRef { backend: share.upstream.as_ref().and_then(backend), weight: share.weight };
+        forward.shares.iter().map(listed).collect()
+    }
 }
 
 impl ServiceRoutes {

@@ -90,10 +90,11 @@ pub(super) async fn explain(
     let query = admin.query(&service, &from)?;
     let explained = admin.catalog.explain(&query).ok_or_else(|| admin.unknown_service(&service, &query))?;
     let routes = admin.xds.services().routes(&query.service).filter(|_| query.client.cluster == admin.cluster);
-    let routes = routes.and_then(|routes| Some(routes.of(explained.port, query.scope)?.len()));
-    let extension = admin.basis(&query, explained.port);
+    let routes = routes.as_ref().and_then(|routes| routes.of(explained.port, query.scope)).unwrap_or_default();
+    let rules = super::routes::explain(&admin.catalog, &query, &routes);
+    let extension = PlanBasis { rules, ..admin.basis(&query, explained.port) };
     let base = Explained {
-        routes: routes.unwrap_or_default(),
+        routes: routes.len(),
         service: query.service,
         port: explained.port,
         client: query.client,
@@ -136,7 +137,7 @@ impl Admin {
     }
 
     fn query(&self, service: &str, from: &From) -> Result<Query, Refusal> {
-        let Target { name, host } = self.xds.services().resolve(service, None).map_err(Refusal::invalid)?;
+        let Target { name, host, .. } = self.xds.services().resolve(service, None).map_err(Refusal::invalid)?;
         if host.is_some() {
             return Err(Refusal::invalid(format!(
                 "`{service}` names a single Pod; expected a service, such as `{name}`"

@@ -19,6 +19,8 @@ mod overrides;
 mod policy;
 mod problems;
 mod recovery;
+#[doc(hidden)]
+pub mod routes;
 mod show;
 mod totals;
 mod voters;

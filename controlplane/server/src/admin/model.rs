@@ -168,6 +168,10 @@ pub struct PlanBasis {
     /// The service's entry in [`Extension::service_notes`], and whether terminating endpoints take its calls.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
+    /// The service's routes in match order, with the plan of each backend.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[doc(hidden)]
+    pub rules: Vec<super::routes::RuleShown>,
 }
 
 /// A limit on the share of one destination.

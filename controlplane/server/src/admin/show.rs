@@ -116,7 +116,7 @@ impl Admin {
                 "more distant regions that are not served until a failover needs them: {further_regions}"
             ));
         }
-        PlanBasis { modes, demand, loads, paths, limits, notes }
+        PlanBasis { modes, demand, loads, paths, limits, notes, rules: Vec::new() }
     }
 
     pub(super) fn notes(&self, service: &ServiceId) -> Vec<String> {

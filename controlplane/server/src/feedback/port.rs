@@ -162,7 +162,7 @@ impl Port {
             self.used = now;
         }
         self.served.clear();
-        for Subscription { query, served, modes } in subscriptions {
+        for Subscription { query, served, modes, .. } in subscriptions {
             self.served.insert(query.client.clone(), served.clone());
             self.modes = *modes;
         }

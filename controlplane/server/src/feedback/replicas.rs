@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use portolan_core::catalog::call::Call;
 use portolan_core::catalog::served::Query;
 use portolan_federation::exchange::{Entries, Exchange, Message, Role, Snapshot};
 use portolan_topology::estimate::PathStatus;
@@ -36,7 +37,7 @@ const HANDOVER: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Clients {
-    pub(super) queries: BTreeSet<Query>,
+    pub(super) queries: BTreeSet<Call>,
     /// Requests per second to the cluster-local name, by source zone.
     pub(super) local_demand: Vec<(Option<ZoneName>, f64)>,
 }

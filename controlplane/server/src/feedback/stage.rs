@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use portolan_core::catalog::Demand;
+use portolan_core::catalog::call::Call;
 use portolan_core::catalog::findings::{Controls, Findings};
 use portolan_core::catalog::model::Served;
 use portolan_core::catalog::served::{NameScope, PortRef, Query};
@@ -57,7 +58,7 @@ pub(super) struct Stage {
     /// The state of each port, as JSON.
     states: Entries,
     /// The queries that this replica's catalog serves, by service.
-    queries: BTreeMap<ServiceId, BTreeSet<Query>>,
+    queries: BTreeMap<ServiceId, BTreeSet<Call>>,
     /// On the publisher, the other replicas' subscriptions. They make the catalog plan for those clients too.
     held: BTreeMap<ServiceId, Vec<watch::Receiver<Served>>>,
     /// The evidence of all services about each zone, while this replica runs the estimators.
@@ -247,7 +248,7 @@ impl Stage {
         self.dirty.shared |= new_role || resynchronized;
         for service in clients {
             let others = self.replicas.clients(&service).into_iter().filter(|_| self.replicas.publishes());
-            let queries: BTreeSet<Query> = others.flat_map(|clients| clients.queries).collect();
+            let queries: BTreeSet<Call> = others.flat_map(|clients| clients.queries).collect();
             let held: Vec<_> = queries.into_iter().map(|query| self.inputs.catalog.subscribe(query)).collect();
             drop(if held.is_empty() { self.held.remove(&service) } else { self.held.insert(service.clone(), held) });
             self.dirty.services.insert(service);
@@ -297,7 +298,8 @@ impl Stage {
                     now,
                 );
             }
-            let queries: BTreeSet<Query> = subscriptions.into_iter().map(|subscription| subscription.query).collect();
+            let queries: BTreeSet<Call> =
+                subscriptions.into_iter().map(|it| Call { query: it.query, via: it.via }).collect();
             if self.queries.remove(&service).unwrap_or_default() != queries {
                 self.dirty.services.insert(service.clone());
             }

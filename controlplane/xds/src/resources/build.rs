@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use portolan_core::catalog::call::Part;
 use portolan_core::catalog::model::{Served, ServedService};
 use portolan_core::catalog::served;
 use portolan_core::gateway::plan::ServiceRoutes;
@@ -35,25 +36,32 @@ pub fn build(
     routes: &Routes,
     class: ClientClass,
 ) -> Lookup {
-    let target = name.map(|name| Target { name: name.clone(), host: None });
-    build_target(kind, asked, target.as_ref(), &served.to_model(), routes, class)
+    let target = name.map(|name| Target { name: name.clone(), host: None, routed: None });
+    build_target(kind, asked, target.as_ref(), &served.to_model(), routes, None, class)
 }
 
-/// Like [`build`], for a name that may mean a single endpoint.
+/// Like [`build`], for a name that may mean a single endpoint or the backend of a route. `resolved` has the backends of
+/// each route that applies. Without it, routes lead to the clusters of their backends' own names.
 pub(super) fn build_target(
     kind: Kind,
     asked: &Arc<str>,
     target: Option<&Target>,
     served: &Served,
     routes: &Routes,
+    resolved: Option<&[Vec<Part>]>,
     class: ClientClass,
 ) -> Lookup {
     match (target, served) {
         (None, _) => unnamed(kind, asked, class),
         (Some(target), _) if !target.name.may_be_asked_as(asked, kind) => absent(kind, asked, class),
+        (Some(Target { routed: Some(_), .. }), _) if !matches!(kind, Kind::Cds | Kind::Eds) => {
+            absent(kind, asked, class)
+        }
         (_, Served::Absent) => absent(kind, asked, class),
         (Some(_), Served::NotYet) => Lookup::Unknown,
-        (Some(target), Served::Present(service)) if kind == Kind::Rds => routed(asked, target, service, routes, class),
+        (Some(target), Served::Present(service)) if kind == Kind::Rds => {
+            routed(asked, target, service, routes, resolved, class)
+        }
         (Some(target), Served::Present(service)) => match present(kind, asked, target, service, class) {
             Some(encoded) => Lookup::Present(encoded),
             None => absent(kind, asked, class),
@@ -81,7 +89,14 @@ fn deserted(asked: &Arc<str>, class: ClientClass) -> Encoded {
 
 /// Builds a service's RouteConfiguration. It is withheld while any backend's state is unknown, because one unanswered
 /// cluster blocks all updates in a gRPC client.
-fn routed(asked: &Arc<str>, target: &Target, service: &ServedService, routes: &Routes, class: ClientClass) -> Lookup {
+fn routed(
+    asked: &Arc<str>,
+    target: &Target,
+    service: &ServedService,
+    routes: &Routes,
+    resolved: Option<&[Vec<Part>]>,
+    class: ClientClass,
+) -> Lookup {
     let name = &target.name;
     let routes = match routes {
         Routes::NotYet => return Lookup::Unknown,
@@ -91,12 +106,13 @@ fn routed(asked: &Arc<str>, target: &Target, service: &ServedService, routes: &R
     let authority = name.authority.as_deref();
     let leave = class.keeps_last_endpoints() && !service.is_usable();
     let itself = if leave { nowhere(authority, Kind::Cds) } else { target.canonical(service.port, Kind::Cds) };
+    let unresolved = resolved.into_iter().flatten().flatten().any(|part| part.served == Served::NotYet);
     let configuration = match routes {
         None => route::present(asked, itself, &service.policy, class),
-        Some(routes) if routes.iter().any(|route| route.pending) => return Lookup::Unknown,
+        Some(routes) if unresolved || routes.iter().any(|route| route.pending) => return Lookup::Unknown,
         Some(routes) => {
             let own = service_routes::Own { cluster: &itself, authority };
-            service_routes::configuration(asked, own, &routes, &service.policy, class)
+            service_routes::configuration(asked, own, &routes, resolved, &service.policy, class)
         }
     };
     Lookup::Present(Encoded::new(Kind::Rds, asked.clone(), &configuration.encode_to_vec()))

@@ -12,17 +12,19 @@ use std::sync::{Arc, Weak};
 use std::task::Poll;
 
 use parking_lot::Mutex;
+use portolan_core::catalog::call::{self, Leg, Part};
 use portolan_core::catalog::details::Details;
 use portolan_core::catalog::model::{Answers, Served};
 use portolan_core::catalog::served::{Catalog, Query};
 use portolan_core::catalog::timings::Timings;
-use portolan_core::gateway::plan::ServiceRoutes;
+use portolan_core::gateway::plan::{ServiceRoute, ServiceRoutes};
 use portolan_core::tasks::Tasks;
 use portolan_topology::names::{ClusterName, Locality, ServiceId};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::backends::Backends;
 use super::build::{Routes, build_target, is_unchanged};
 use super::class::ClientClass;
 use super::name::ResourceNameError;
@@ -54,7 +56,7 @@ pub struct ResourceCache {
 
 struct Shared {
     catalog: Arc<dyn Catalog>,
-    topics: Mutex<HashMap<Query, Arc<Topic>>>,
+    topics: Mutex<HashMap<Leg, Arc<Topic>>>,
     routes: Mutex<RoutesKnown>,
     /// The cluster's DNS domain.
     domain: Mutex<Arc<str>>,
@@ -74,8 +76,10 @@ enum RoutesKnown {
 }
 
 impl RoutesKnown {
-    fn of(&self, query: &Query) -> Routes {
+    fn of(&self, Leg { query, routed }: &Leg) -> Routes {
         match self {
+            // Routes do not apply to the calls that another route has sent.
+            _ if routed.is_some() => Routes::None,
             Self::NotYet => Routes::NotYet,
             Self::Of(Some(cluster), services) if *cluster == query.client.cluster => {
                 services.get(&query.service).map_or(Routes::None, |routes| Routes::These(routes.clone()))
@@ -86,9 +90,9 @@ impl RoutesKnown {
 }
 
 struct Topic {
-    query: Query,
+    leg: Leg,
     cache: Weak<Shared>,
-    /// The routes or the hostnames of its service may have changed.
+    /// The routes, the backends or the hostnames of its service may have changed.
     rerouted: Arc<Notify>,
     state: Mutex<State>,
 }
@@ -105,9 +109,17 @@ struct State {
 }
 
 struct Source {
-    latest: Served,
-    routes: Routes,
+    latest: Arc<Latest>,
+    backends: Backends,
     _follower: AbortOnDropHandle<()>,
+}
+
+/// What a topic's resources are built from.
+struct Latest {
+    served: Served,
+    routes: Routes,
+    /// The backends of each route that applies.
+    resolved: Vec<Vec<Part>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -115,6 +127,17 @@ struct Key {
     kind: Kind,
     name: Arc<str>,
     class: ClientClass,
+    /// See [`Dialer::static_clusters`].
+    static_clusters: bool,
+}
+
+/// What else decides the resources that a client gets.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Dialer<'a> {
+    /// Its namespace, in which it may dial a Service by its name alone.
+    pub(crate) namespace: Option<&'a str>,
+    /// Whether its clusters are in its bootstrap. Its routes can then refer only to the backends' own names.
+    pub(crate) static_clusters: bool,
 }
 
 struct Resource {
@@ -220,6 +243,9 @@ impl ResourceCache {
 
     /// Replaces the routes of all services, for the clients of `cluster`. There are none before the first call.
     pub fn replace_routes(&self, cluster: &ClusterName, routes: BTreeMap<ServiceId, Arc<ServiceRoutes>>) {
+        let rule = |route: &ServiceRoute| (route.attachment.port, route.backends());
+        let table = routes.iter().map(|(service, it)| (service.clone(), it.routes.iter().map(rule).collect()));
+        self.shared.catalog.set_routes(table.collect());
         self.shared.reroute(RoutesKnown::Of(Some(cluster.clone()), routes));
     }
 
@@ -235,34 +261,34 @@ impl ResourceCache {
     /// Returns the current state of `wanted`, and notifies `watcher` of changes until the [`Watch`] is dropped. There
     /// is no `Watch` if the name is not a valid service name, because the result can never change.
     pub fn watch(&self, wanted: Wanted<'_>, watcher: &Arc<dyn Watcher>) -> (Lookup, Option<Watch>) {
-        self.watch_in(wanted, None, watcher)
+        self.watch_in(wanted, Dialer::default(), watcher)
     }
 
-    /// Like [`ResourceCache::watch`], for a client in `namespace`: it may dial a Service there by its name alone.
+    /// Like [`ResourceCache::watch`], with more knowledge of the client.
     pub(crate) fn watch_in(
         &self,
         wanted: Wanted<'_>,
-        namespace: Option<&str>,
+        Dialer { namespace, static_clusters }: Dialer<'_>,
         watcher: &Arc<dyn Watcher>,
     ) -> (Lookup, Option<Watch>) {
         let Wanted { kind, name, client, class } = wanted;
         let Ok(parsed) = self.resolve(name, namespace.filter(|_| kind == Kind::Lds)) else {
-            return (build_target(kind, name, None, &Served::Absent, &Routes::None, class), None);
+            return (build_target(kind, name, None, &Served::Absent, &Routes::None, None, class), None);
         };
-        let query = parsed.name.query(client.clone());
+        let leg = Leg { query: parsed.name.query(client.clone()), routed: parsed.routed.clone() };
         // All classes get the same endpoints.
         let class = if kind == Kind::Eds { ClientClass::Unknown } else { class };
-        let key = Key { kind, name: name.clone(), class };
+        let key = Key { kind, name: name.clone(), class, static_clusters: static_clusters && kind == Kind::Rds };
         loop {
-            let topic = self.shared.topic(&query);
+            let topic = self.shared.topic(&leg);
             let mut state = topic.state.lock();
             if state.closed {
                 continue;
             }
             let source = state.source.get_or_insert_with(|| topic.ask(&self.shared));
-            let (served, routes) = (source.latest.clone(), source.routes.clone());
+            let latest = source.latest.clone();
             let resource = state.resources.entry(key.clone()).or_insert_with(|| {
-                let current = self.shared.build(&key, &parsed, &served, &routes);
+                let current = self.shared.build(&key, &parsed, &latest);
                 Resource { parsed, current, revision: 0, watchers: BTreeMap::new(), next: 0, notifying: false }
             });
             let lookup = resource.current.clone();
@@ -297,18 +323,14 @@ impl ResourceCache {
 }
 
 impl Shared {
-    fn topic(self: &Arc<Self>, query: &Query) -> Arc<Topic> {
+    fn topic(self: &Arc<Self>, leg: &Leg) -> Arc<Topic> {
         let mut topics = self.topics.lock();
-        if let Some(topic) = topics.get(query) {
+        if let Some(topic) = topics.get(leg) {
             return topic.clone();
         }
-        let topic = Topic {
-            query: query.clone(),
-            cache: Arc::downgrade(self),
-            rerouted: Arc::default(),
-            state: Mutex::default(),
-        };
-        topics.entry(query.clone()).or_insert(Arc::new(topic)).clone()
+        let topic =
+            Topic { leg: leg.clone(), cache: Arc::downgrade(self), rerouted: Arc::default(), state: Mutex::default() };
+        topics.entry(leg.clone()).or_insert(Arc::new(topic)).clone()
     }
 
     /// Replaces the routes and wakes the topics whose routes changed.
@@ -317,7 +339,7 @@ impl Shared {
         // A topic created after this snapshot reads the new routes from the start.
         let topics: Vec<_> = self.topics.lock().values().cloned().collect();
         for topic in topics {
-            if before.of(&topic.query) != self.routes.lock().of(&topic.query) {
+            if before.of(&topic.leg) != self.routes.lock().of(&topic.leg) {
                 topic.rerouted.notify_one();
             }
         }
@@ -326,21 +348,22 @@ impl Shared {
     /// Wakes the topics whose hostnames may have changed.
     fn replace_details(&self, now: &Arc<Details>) {
         let before = std::mem::replace(&mut *self.details.lock(), now.clone());
-        for (Query { service, .. }, topic) in &*self.topics.lock() {
+        for (Leg { query: Query { service, .. }, .. }, topic) in &*self.topics.lock() {
             if before.synced != now.synced || before.services.get(service) != now.services.get(service) {
                 topic.rerouted.notify_one();
             }
         }
     }
 
-    fn build(&self, key: &Key, parsed: &Target, served: &Served, routes: &Routes) -> Lookup {
+    fn build(&self, key: &Key, parsed: &Target, Latest { served, routes, resolved }: &Latest) -> Lookup {
         let one = parsed.host.as_ref().map(|host| {
             let details = self.details.lock().clone();
             only_host(served, host, &details)
         });
         // The routes of a service do not apply to calls to one of its endpoints.
         let (served, routes) = one.as_ref().map_or((served, routes), |one| (one, &Routes::None));
-        let lookup = build_target(key.kind, &key.name, Some(parsed), served, routes, key.class);
+        let resolved = (!key.static_clusters).then_some(&resolved[..]);
+        let lookup = build_target(key.kind, &key.name, Some(parsed), served, routes, resolved, key.class);
         if matches!(lookup, Lookup::Present(_) | Lookup::Absent(Some(_))) {
             self.encodes.fetch_add(1, Ordering::Relaxed);
         }
@@ -350,12 +373,28 @@ impl Shared {
 
 impl Topic {
     fn ask(self: &Arc<Self>, cache: &Shared) -> Source {
-        let mut slot = cache.catalog.answers(self.query.clone());
-        let latest = slot.latest();
-        let routes = cache.routes.lock().of(&self.query);
+        let mut slot = cache.catalog.answers_to(self.leg.call());
+        let mut backends = Backends::default();
+        let latest = self.resolve(cache, slot.latest(), &mut backends);
         let follower =
             cache.tasks.spawn_finite("xDS resource cache", follow(Arc::downgrade(self), slot, self.rerouted.clone()));
-        Source { latest, routes, _follower: follower }
+        Source { latest, backends, _follower: follower }
+    }
+
+    /// Combines the catalog's answer with the current routes and the answers for their backends.
+    fn resolve(&self, cache: &Shared, own: Served, backends: &mut Backends) -> Arc<Latest> {
+        let (routes, query) = (cache.routes.lock().of(&self.leg), &self.leg.query);
+        backends.follow(&*cache.catalog, &cache.tasks, &self.rerouted, |lookup| {
+            let served = self.leg.served(own, lookup);
+            let resolved = match (&served, &routes) {
+                (Served::Present(service), Routes::These(routes)) => {
+                    let routes = routes.of(service.port, query.scope).into_iter().flatten();
+                    routes.map(|route| call::resolve(query, service, &route.backends(), lookup)).collect()
+                }
+                _ => Vec::new(),
+            };
+            Arc::new(Latest { served, routes, resolved })
+        })
     }
 
     /// Applies a new catalog result and the current routes, and rebuilds the affected resources.
@@ -363,20 +402,20 @@ impl Topic {
         let Some(cache) = self.cache.upgrade() else { return };
         let mut state = self.state.lock();
         let State { source: Some(source), resources, origin, .. } = &mut *state else { return };
-        let routes = cache.routes.lock().of(&self.query);
-        let before = std::mem::replace(&mut source.latest, served);
-        if let (Served::Present(before), Served::Present(now)) = (&before, &source.latest) {
-            *origin = if Arc::ptr_eq(before, now) { None } else { cache.timings.origin(&self.query.service) };
+        let now = self.resolve(&cache, served, &mut source.backends);
+        let before = std::mem::replace(&mut source.latest, now.clone());
+        if let (Served::Present(before), Served::Present(now)) = (&before.served, &now.served) {
+            *origin = if Arc::ptr_eq(before, now) { None } else { cache.timings.origin(&self.leg.query.service) };
         } else {
             *origin = None;
         }
-        let same_routes = std::mem::replace(&mut source.routes, routes) == source.routes;
+        let same_routes = (&before.routes, &before.resolved) == (&now.routes, &now.resolved);
         for (key, resource) in resources.iter_mut() {
-            let same = is_unchanged(key.kind, &before, &source.latest) && (same_routes || key.kind != Kind::Rds);
+            let same = is_unchanged(key.kind, &before.served, &now.served) && (same_routes || key.kind != Kind::Rds);
             if same && resource.parsed.host.is_none() {
                 continue;
             }
-            let current = cache.build(key, &resource.parsed, &source.latest, &source.routes);
+            let current = cache.build(key, &resource.parsed, &now);
             // Most changes leave most resources unchanged. Their watchers then keep sharing the old bytes.
             if current != resource.current {
                 resource.current = current;
@@ -487,7 +526,7 @@ impl Drop for Watch {
         if state.resources.is_empty() && !state.closed {
             state.closed = true;
             state.source = None;
-            topics.remove(&self.topic.query);
+            topics.remove(&self.topic.leg);
         }
     }
 }

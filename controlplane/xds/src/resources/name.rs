@@ -8,6 +8,8 @@
 //! | `checkout.shop.svc.clusterset.local[:port]` | the same, as the Multi-Cluster Services API writes it |
 //! | `checkout.shop.svc.cluster.local[:port]` | only the endpoints in the client's own cluster |
 //! | `http1/checkout.shop:8080` | CDS only: the service over HTTP/1.1 |
+//! | `next.shop:8080@checkout.shop:8080` | CDS and EDS only: `next.shop:8080` as the backend of a route of `checkout.shop:8080` |
+//! | `next.shop:8080@checkout.shop:8080+main.shop:8080` | the same, in a split whose stable backend is `main.shop:8080` |
 //! | `no-backend` | CDS and EDS only: an empty cluster, for calls that a route rejects |
 //! | `xdstp://AUTHORITY/TYPE/NAME` | one of the above, under an authority in the client's bootstrap |
 //!
@@ -20,8 +22,9 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use portolan_core::catalog::call::{Leg, Routed};
 use portolan_core::catalog::served::{NameScope, PortRef, Query};
-use portolan_topology::names::{Locality, NameError, ServiceId};
+use portolan_topology::names::{Locality, NameError, ServiceId, ServicePort};
 
 use super::Kind;
 
@@ -61,7 +64,39 @@ pub(crate) fn clusters_of(assignment: &str) -> [Arc<str>; 2] {
     [assignment.into(), format!("{HTTP1}{assignment}").into()]
 }
 
-/// A parsed resource name.
+/// The name of the Cluster of `leg` under `authority`.
+pub(super) fn cluster_of(leg: &Leg, authority: Option<&str>) -> String {
+    let Query { service, port, scope, .. } = leg.query.clone();
+    let name = ResourceName { service, port, scope, authority: authority.map(Into::into), http1: false };
+    with_route(name.of_kind(Kind::Cds), leg.routed.as_ref())
+}
+
+/// Appends the route to a backend's name. The result holds all that its plan depends on, so that any control plane can
+/// serve it, even after the route has changed.
+pub(super) fn with_route(name: String, routed: Option<&Routed>) -> String {
+    match routed {
+        None => name,
+        Some(Routed { dialed, stable: None }) => format!("{name}@{dialed}"),
+        Some(Routed { dialed, stable: Some(stable) }) => format!("{name}@{dialed}+{stable}"),
+    }
+}
+
+/// The inverse of [`with_route`]. `None` if `name` has no valid route.
+pub(super) fn split_route(name: &str) -> Option<(&str, Routed)> {
+    let port = |text: &str| {
+        let (service, port) = text.split_once(':')?;
+        let PortRef::Number(port) = parse_port(port).ok()? else { return None };
+        Some(ServicePort { service: service.parse().ok()?, port })
+    };
+    let (backend, route) = name.rsplit_once('@')?;
+    let (dialed, stable) = match route.split_once('+') {
+        Some((dialed, stable)) => (dialed, Some(port(stable)?)),
+        None => (route, None),
+    };
+    Some((backend, Routed { dialed: port(dialed)?, stable }))
+}
+
+/// A parsed resource name. For the backend of a route, it is the backend's own name.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct ResourceName {
     /// The service.
@@ -150,6 +185,7 @@ impl FromStr for ResourceName {
         if let Some(rest) = text.strip_prefix(HTTP1).filter(|rest| !rest.contains('/')) {
             return Ok(ResourceName { http1: true, ..rest.parse()? });
         }
+        let text = split_route(text).map_or(text, |(backend, _)| backend);
         let (host, port) = match text.split_once(':') {
             Some((host, port)) => (host, parse_port(port)?),
             None => (text, PortRef::First),
@@ -262,6 +298,9 @@ mod tests {
             "checkout.shop:65536",
             "checkout.shop:8080:1",
             "checkout.shop:-grpc",
+            "next.shop:80@checkout.shop",
+            "next.shop:80@checkout.shop:80+",
+            "next.shop:80@checkout.shop:80@checkout.shop:80",
             "Checkout.shop",
             "checkout.shop.example.com",
             "checkout.shop.svc.cluster.local.",

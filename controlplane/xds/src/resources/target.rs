@@ -3,13 +3,14 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use portolan_core::catalog::call::Routed;
 use portolan_core::catalog::details::Details;
 use portolan_core::catalog::model::{Served, ServedService};
 use portolan_topology::plan::PlannedLocality;
 use portolan_topology::service::Endpoint;
 
 use super::Kind;
-use super::name::{CLUSTER_SUFFIX, CLUSTERSET_SUFFIX, ResourceName, ResourceNameError};
+use super::name::{CLUSTER_SUFFIX, CLUSTERSET_SUFFIX, ResourceName, ResourceNameError, split_route, with_route};
 
 /// What a client dials.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -17,13 +18,15 @@ pub struct Target {
     pub name: ResourceName,
     /// The hostname of one endpoint, as in `cart-0.cart.shop.svc`.
     pub host: Option<Arc<str>>,
+    /// Set for the backend of a route.
+    pub routed: Option<Routed>,
 }
 
 impl Target {
     /// Resolves `asked` in a cluster with the DNS domain `domain`, for a client in `namespace`.
     pub fn resolve(asked: &str, domain: &str, namespace: Option<&str>) -> Result<Self, ResourceNameError> {
         let error = match asked.parse() {
-            Ok(name) => return Ok(Self { name, host: None }),
+            Ok(name) => return Ok(Self { name, host: None, routed: split_route(asked).map(|(_, routed)| routed) }),
             Err(error) => error,
         };
         let (prefix, address) = split_prefix(asked);
@@ -44,12 +47,12 @@ impl Target {
             }
             _ => return Err(error),
         };
-        Ok(Self { name: format!("{prefix}{service}.{namespace}{suffix}{port}").parse()?, host })
+        Ok(Self { name: format!("{prefix}{service}.{namespace}{suffix}{port}").parse()?, host, routed: None })
     }
 
     /// The name of its resource of `kind`, once the port's number is known.
     pub(super) fn canonical(&self, port: u16, kind: Kind) -> String {
-        let name = self.name.canonical(port).of_kind(kind);
+        let name = with_route(self.name.canonical(port).of_kind(kind), self.routed.as_ref());
         let Some(host) = &self.host else { return name };
         let (prefix, address) = split_prefix(&name);
         format!("{prefix}{host}.{address}")
@@ -106,6 +109,8 @@ mod tests {
             ("cart.shop.svc.cluster.local.:80", "cart.shop.svc.cluster.local:80"),
             ("cart.shop.svc.corp.example", "cart.shop.svc.cluster.local:80"),
             ("cart.shop.svc.clusterset.local.", "cart.shop:80"),
+            ("next.shop@cart.shop:90", "next.shop:80@cart.shop:90"),
+            ("next.shop:80@cart.shop:90+main.shop:70", "next.shop:80@cart.shop:90+main.shop:70"),
             ("cart-0.cart.shop", "cart-0.cart.shop.svc.cluster.local:80"),
             ("cart-0.cart.shop.svc:80", "cart-0.cart.shop.svc.cluster.local:80"),
             ("http1/cart-0.cart.shop.svc.corp.example.:80", "http1/cart-0.cart.shop.svc.cluster.local:80"),

@@ -26,8 +26,10 @@ use super::protocol::holding::Holding;
 use super::protocol::{Changes, Meaning, Response, Stream as Protocol};
 use super::server::Shared;
 use super::wire::Wire;
-use crate::resources::cache::{Wanted, Watch, Watcher};
+use crate::resources::cache::{Dialer, Wanted, Watch, Watcher};
+use crate::resources::class::ClientClass;
 use crate::resources::gateway::is_own;
+use crate::resources::name::clusters_of;
 use crate::resources::{Kind, Lookup};
 use crate::xds_common::budget::{Account, Charge};
 use crate::xds_common::locality::NodeLocality;
@@ -373,12 +375,21 @@ impl<V: Wire> State<V> {
         Ok(())
     }
 
+    /// Whether the client is an Envoy with endpoints of a cluster that it did not get here. Envoy asks for those before routes.
+    fn has_static_clusters(&self) -> bool {
+        let is_served =
+            |name: &str| clusters_of(name).into_iter().any(|it| self.watches.contains_key(&(Kind::Cds, it)));
+        self.identity.class == ClientClass::Envoy
+            && self.watches.keys().any(|(kind, name)| *kind == Kind::Eds && !is_served(name))
+    }
+
     fn follow(&mut self, kind: Kind, changes: Changes) {
         for name in changes.removed {
             if let Some(((_, name), watched)) = self.watches.remove_entry(&(kind, name)) {
                 self.name_bytes -= name_bytes(&name) + resource_bytes(watched.as_ref());
             }
         }
+        let static_clusters = kind == Kind::Rds && !changes.added.is_empty() && self.has_static_clusters();
         for name in changes.added {
             self.inbox.forget(kind, &name);
             if let Entry::Vacant(new) = self.watches.entry((kind, name.clone())) {
@@ -391,7 +402,8 @@ impl<V: Wire> State<V> {
                 continue;
             }
             let wanted = Wanted { kind, name: &name, client: &self.identity.locality, class: self.identity.class };
-            let (lookup, watch) = self.shared.cache.watch_in(wanted, self.namespace.as_deref(), &self.watcher);
+            let dialer = Dialer { namespace: self.namespace.as_deref(), static_clusters };
+            let (lookup, watch) = self.shared.cache.watch_in(wanted, dialer, &self.watcher);
             self.protocol.update(kind, &name, lookup);
             if let Some(watch) = watch {
                 let subscribed = (kind == Kind::Eds).then(|| self.shared.subscribers.add(self.client, name.clone()));

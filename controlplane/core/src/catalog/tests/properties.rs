@@ -158,7 +158,7 @@ proptest! {
             apply(&mut world, event);
             let plans = || world.core.plans.iter();
             let needs_lists = |key: &PlanKey| key.scope == NameScope::Federation || key.client.cluster != own;
-            let needing = plans().map(|(key, _)| key).filter(|key| needs_lists(key));
+            let needing = plans().map(|(key, _)| &key.plan).filter(|key| needs_lists(key));
             prop_assert_eq!(world.wanted(), needing.map(PlanKey::service_port).collect::<BTreeSet<_>>());
             prop_assert_eq!(world.core.plans.next_wake(), plans().filter_map(|(_, planned)| planned.wake).min());
         }

@@ -1,11 +1,13 @@
 //! Solves one service before and after a change, and compares the results.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::mem;
 use std::time::Duration;
 
 use portolan_topology::feedback::{CapacitySource, Mode};
-use portolan_topology::names::{ClusterName, Locality, ServiceId};
+use portolan_topology::names::{ClusterName, Locality};
+use portolan_topology::plan::Route;
 use portolan_topology::policy::{ActiveDrain, Scope};
 use portolan_topology::service::{EndpointCounts, LocalServices};
 use portolan_topology::topology::Topology;
@@ -13,10 +15,12 @@ use portolan_topology::view::Liveness;
 
 use super::cases::{Change, contains, cover};
 use super::model::{Figures, Flow, LostDemand, Outcome, Row, ServicePrediction, Summary};
+use super::routed::Legs;
+use crate::catalog::PlanKey;
 use crate::catalog::assemble::Waiting;
+use crate::catalog::call::{Leg, follow};
 use crate::catalog::planner::{Planner, Prepared};
-use crate::catalog::served::NameScope;
-use crate::catalog::{PlanKey, ports};
+use crate::catalog::served::PortRef;
 use crate::overrides::Active;
 
 /// The planner leaves a locality this far above the target utilization before it moves load.
@@ -24,9 +28,12 @@ const TOLERANCE: f64 = 0.05;
 /// Smaller fractions are rounding errors.
 const ROUNDING: f64 = 1e-3;
 
-/// The planner's inputs for one service.
+/// The planner's inputs for one port and name of a service.
 pub(super) struct Service<'a> {
     prepared: Prepared,
+    /// The other side of its split: the stable backend of a canary, or the canaries of a stable backend.
+    partners: Vec<Prepared>,
+    is_canary: bool,
     port: u16,
     cluster: &'a ClusterName,
     topology: &'a Topology,
@@ -38,33 +45,40 @@ pub(super) struct Service<'a> {
     capacities: BTreeMap<Locality, (f64, CapacitySource)>,
 }
 
+/// Source, destination and requests per second.
+type Flows = Vec<(Locality, Locality, f64)>;
+
 /// Where a service's traffic goes.
 pub(super) struct Evaluation {
     summary: Summary,
     localities: BTreeMap<Locality, Figures>,
-    /// Source, destination and requests per second.
-    flows: Vec<(Locality, Locality, f64)>,
+    flows: Flows,
 }
 
 impl<'a> Service<'a> {
-    /// `None` if the service has no port.
+    /// `None` if `leg` does not name a port by its number.
     pub(super) fn new(
         planner: &'a Planner,
         now: Duration,
-        id: &ServiceId,
+        leg: &Leg,
+        legs: &Legs,
         exported: &LocalServices,
         overrides: &'a BTreeMap<ClusterName, Active>,
     ) -> Option<Self> {
         let inputs = &planner.inputs;
         let (cluster, topology) = (&inputs.cluster, inputs.topology.as_ref());
-        // Demand is not reported by port, so one port represents the service.
-        let numbers = || ports::by_cluster(inputs, id).flat_map(|(_, ports)| ports).map(|port| port.number);
-        let port = numbers().find(|port| planner.findings.is_called(inputs, id, *port)).or_else(|| numbers().next())?;
-        let client = topology.locality(cluster, None)?;
-        let key = PlanKey { service: id.clone(), port, scope: NameScope::Federation, client };
-        let mut prepared = planner.prepare(&key, now, Waiting::Counted);
-        let view = &mut prepared.assembled.view;
-        view.demand.retain(|source, _| view.liveness.get(&source.cluster) != Some(&Liveness::Failed));
+        let prepare = |leg: &Leg| {
+            let PortRef::Number(port) = leg.query.port else { return None };
+            let client = topology.locality(cluster, None)?;
+            let key = PlanKey { service: leg.query.service.clone(), port, scope: leg.query.scope, client };
+            let mut prepared =
+                planner.prepare_via(&key, leg.routed.as_ref().map(|it| &it.dialed), now, Waiting::Counted);
+            let view = &mut prepared.assembled.view;
+            view.demand.retain(|source, _| view.liveness.get(&source.cluster) != Some(&Liveness::Failed));
+            Some((prepared, port))
+        };
+        let (id, stable, (mut prepared, port)) = (&leg.query.service, leg.stable(), prepare(leg)?);
+        let partners = stable.iter().chain(legs.canaries_of(leg)).filter_map(|leg| Some(prepare(leg)?.0)).collect();
 
         // Use capacity estimates for utilization even if the plan does not enforce them.
         let observed = prepared.policy.modes.capacity == Mode::Observe;
@@ -77,17 +91,22 @@ impl<'a> Service<'a> {
         enforced.into_iter().for_each(|enforced| prepared.feedback.estimates = enforced);
 
         let private = exported.synced && inputs.local.services.contains_key(id) && !exported.services.contains_key(id);
-        let drains = |name| Vec::from_iter(overrides.get(name).into_iter().flat_map(|active| active.drains(id)));
+        let drains = |name| {
+            let services = [id].into_iter().chain(leg.routed.as_ref().map(|it| &it.dialed.service));
+            Vec::from_iter(services.flat_map(|id| overrides.get(name).into_iter().flat_map(|active| active.drains(id))))
+        };
         let clusters = [cluster].into_iter().chain(overrides.keys().filter(|name| *name != cluster));
         let exceptions = clusters.map(|name| (name, drains(name)));
         let exceptions = exceptions.filter(|(name, drains)| !drains.is_empty() || (private && *name == cluster));
-        Some(Self { prepared, port, cluster, topology, private, exceptions: exceptions.collect(), capacities })
+        let (is_canary, exceptions) = (stable.is_some(), exceptions.collect());
+        Some(Self { prepared, partners, is_canary, port, cluster, topology, private, exceptions, capacities })
     }
 
     /// Solves the service as it would be after `change`.
     pub(super) fn evaluate(&mut self, change: &Change) -> Evaluation {
         let Prepared { assembled, local_demand, policy, .. } = &self.prepared;
         let saved = (assembled.view.clone(), local_demand.clone(), policy.drains.clone());
+        let partners = self.partners.clone();
         self.apply(change);
         let view = &self.prepared.assembled.view;
         let figures = |(locality, ready)| {
@@ -98,7 +117,11 @@ impl<'a> Service<'a> {
         let ready = view.localities.iter().map(|(locality, state)| (locality.clone(), state.endpoints.ready));
         let mut localities: BTreeMap<Locality, Figures> = ready.map(figures).collect();
         let demand = view.demand.values().chain(self.prepared.local_demand.values()).fold(0.0, |sum, it| sum + it);
-        let flows = if demand > 0.0 { self.flows() } else { Vec::new() };
+        let (flows, handed_over) = if demand > 0.0 || !partners.is_empty() { self.flows() } else { (Vec::new(), 0.0) };
+        let demand = if self.is_canary { demand - handed_over } else { demand + handed_over };
+        // What remains of a canary's demand may be a rounding error.
+        let demand = if demand > ROUNDING * handed_over { demand } else { 0.0 };
+        self.partners = partners;
         (self.prepared.assembled.view, self.prepared.local_demand, self.prepared.policy.drains) = saved;
 
         let mut unserved = demand;
@@ -110,7 +133,7 @@ impl<'a> Service<'a> {
             figures.share = Figures::share_of(figures.requests_per_second, demand);
             figures.utilization = self.capacities.get(locality).map(|(it, _)| figures.requests_per_second / it);
         }
-        let unserved = if unserved > ROUNDING * demand { unserved } else { 0.0 };
+        let unserved = if unserved > ROUNDING * demand.max(handed_over) { unserved } else { 0.0 };
         let utilization = localities.values().filter_map(|figures| figures.utilization).reduce(f64::max);
         let mut summary = Summary { outcome: Outcome::Ok, demand, unserved, utilization };
         summary.outcome = self.outcome(&summary, &localities, change);
@@ -118,34 +141,49 @@ impl<'a> Service<'a> {
     }
 
     fn apply(&mut self, change: &Change) {
-        let Prepared { assembled, local_demand, policy, .. } = &mut self.prepared;
-        let view = &mut assembled.view;
-        for (_, state) in view.localities.iter_mut().filter(|(locality, _)| contains(&change.lose, locality)) {
-            state.recount(EndpointCounts { total: state.endpoints.total, ..EndpointCounts::default() });
+        for Prepared { assembled, local_demand, policy, .. } in self.partners.iter_mut().chain([&mut self.prepared]) {
+            let view = &mut assembled.view;
+            for (_, state) in view.localities.iter_mut().filter(|(locality, _)| contains(&change.lose, locality)) {
+                state.recount(EndpointCounts { total: state.endpoints.total, ..EndpointCounts::default() });
+            }
+            let ends = |source: &Locality| change.lost_demand == LostDemand::Ends && contains(&change.lose, source);
+            // The calls to a service that is not exported end when its cluster is lost.
+            let is_gone = |source: &Locality| {
+                self.private && source.cluster == *self.cluster && cover(&change.lose, self.cluster, self.topology)
+            };
+            view.demand.retain(|source, _| !(ends(source) || is_gone(source)));
+            local_demand.retain(|source, _| !(ends(source) || is_gone(source)));
+            let rates = view.demand.values_mut().chain(local_demand.values_mut());
+            rates.for_each(|rate| *rate *= change.demand.unwrap_or(1.0));
+            policy.drains.extend(change.drain.iter().map(|scope| ActiveDrain {
+                name: "what-if".to_owned(),
+                scope: scope.clone(),
+                percent: 100,
+                over: Duration::ZERO,
+                restore_over: Duration::ZERO,
+            }));
         }
-        let ends = |source: &Locality| change.lost_demand == LostDemand::Ends && contains(&change.lose, source);
-        // Calls that cannot leave their cluster end when the cluster is lost.
-        let is_gone = |source: &Locality| cover(&change.lose, &source.cluster, self.topology);
-        let is_private = |source: &Locality| self.private && source.cluster == *self.cluster;
-        view.demand.retain(|source, _| !(ends(source) || (is_private(source) && is_gone(source))));
-        local_demand.retain(|source, _| !(ends(source) || is_gone(source)));
-        let rates = view.demand.values_mut().chain(local_demand.values_mut());
-        rates.for_each(|rate| *rate *= change.demand.unwrap_or(1.0));
-        policy.drains.extend(change.drain.iter().map(|scope| ActiveDrain {
-            name: "what-if".to_owned(),
-            scope: scope.clone(),
-            percent: 100,
-            over: Duration::ZERO,
-            restore_over: Duration::ZERO,
-        }));
     }
 
-    /// One solve for each exception, as its control plane would do it, and one for all other clusters.
-    fn flows(&mut self) -> Vec<(Locality, Locality, f64)> {
-        let Self { prepared, exceptions, topology, .. } = self;
-        let mut flows = Vec::new();
-        let mut solve = |prepared: &Prepared, wanted: &dyn Fn(&ClusterName) -> bool| {
-            for load in prepared.solve(topology).loads() {
+    /// One solve for each exception, as its control plane would do it, and one for all other clusters. Also returns the
+    /// requests per second that a stable backend takes over from its canaries.
+    fn flows(&mut self) -> (Flows, f64) {
+        let Self { prepared, partners, is_canary, exceptions, topology, .. } = self;
+        let (mut flows, mut handed_over) = (Flows::new(), 0.0);
+        let mut solve = |prepared: &Prepared, drains: &[ActiveDrain], wanted: &dyn Fn(&ClusterName) -> bool| {
+            let mut by_own_plan = Cow::Borrowed(prepared);
+            for mut partner in partners.iter().cloned() {
+                partner.policy.drains.extend_from_slice(drains);
+                let (stable, canary) = if *is_canary { (&partner, prepared) } else { (prepared, &partner) };
+                let [of_canary, of_stable] = split_flows(stable, canary, topology, wanted);
+                handed_over += of_stable.iter().map(|(.., rate)| rate).sum::<f64>();
+                flows.extend(if *is_canary { of_canary } else { of_stable });
+            }
+            if *is_canary {
+                // Only the calls to its cluster-local name remain.
+                by_own_plan.to_mut().assembled.view.demand.clear();
+            }
+            for load in by_own_plan.solve(topology).loads() {
                 let inflows = load.sources.into_iter().filter(|inflow| wanted(&inflow.source.cluster));
                 flows.extend(inflows.map(|it| (it.source, load.locality.clone(), it.requests_per_second)));
             }
@@ -153,14 +191,14 @@ impl<'a> Service<'a> {
         for (cluster, drains) in exceptions.iter() {
             let common = prepared.policy.drains.len();
             prepared.policy.drains.extend_from_slice(drains);
-            solve(prepared, &|source| source == *cluster);
+            solve(prepared, drains, &|source| source == *cluster);
             prepared.policy.drains.truncate(common);
             if self.private && *cluster == self.cluster {
                 prepared.assembled.view.localities.retain(|locality, _| locality.cluster != **cluster);
             }
         }
-        solve(prepared, &|source| exceptions.iter().all(|(cluster, _)| source != *cluster));
-        flows
+        solve(prepared, &[], &|source| exceptions.iter().all(|(cluster, _)| source != *cluster));
+        (flows, handed_over)
     }
 
     fn target(&self) -> f64 {
@@ -170,14 +208,15 @@ impl<'a> Service<'a> {
     fn outcome(&self, summary: &Summary, localities: &BTreeMap<Locality, Figures>, change: &Change) -> Outcome {
         // Losing or draining a private service's whole cluster is not a problem, as in a Drain's safety check.
         let applies = |scopes: &[Scope]| !(self.private && cover(scopes, self.cluster, self.topology));
-        // Without demand, every ready locality counts as used.
-        let is_used = |it: &Figures| if summary.demand > 0.0 { it.share > ROUNDING } else { it.ready > 0 };
+        // Without demand, every ready locality counts as used. A canary needs none: the stable backend takes its calls.
+        let is_used =
+            |it: &Figures| if summary.demand > 0.0 { it.share > ROUNDING } else { it.ready > 0 && !self.is_canary };
         let used = || localities.iter().filter(|(_, figures)| is_used(figures)).map(|(locality, _)| locality);
         let is_drained = |locality: &Locality| contains(&change.drain, locality);
         let stays = used().any(is_drained) && (summary.demand > 0.0 || used().all(is_drained));
         let before = &self.prepared.assembled.view.localities;
         let lost_some = before.iter().any(|(at, state)| state.endpoints.ready > 0 && contains(&change.lose, at));
-        let lost_all = lost_some && localities.values().all(|figures| figures.ready == 0);
+        let lost_all = lost_some && !self.is_canary && localities.values().all(|figures| figures.ready == 0);
         match summary.utilization.unwrap_or_default() {
             _ if summary.unserved > 0.0 || (lost_all && applies(&change.lose)) => Outcome::NoEndpoints,
             utilization if utilization > 1.0 + ROUNDING => Outcome::OverCapacity,
@@ -224,6 +263,34 @@ impl<'a> Service<'a> {
         let each = self.capacities.iter().map(|(locality, (capacity, _))| (*capacity, ready(locality)));
         each.reduce(|a, b| (a.0 + b.0, a.1 + b.1)).map(|(capacity, pods)| capacity / pods)
     }
+}
+
+/// Where the calls to `canary` from the `wanted` clusters go: to its own endpoints, and to those of `stable`.
+fn split_flows(
+    stable: &Prepared,
+    canary: &Prepared,
+    topology: &Topology,
+    wanted: &dyn Fn(&ClusterName) -> bool,
+) -> [Flows; 2] {
+    let (theirs, own) = (stable.solve(topology), canary.solve(topology));
+    let mut flows = [Flows::new(), Flows::new()];
+    for (source, rate) in canary.assembled.view.demand.iter().filter(|(source, _)| wanted(&source.cluster)) {
+        let (plan, borrowed) = follow(&theirs.plan(source), &own.plan(source), &canary.policy);
+        for entry in plan.priorities.iter().flatten().filter(|entry| entry.share > 0.0 && !entry.unhealthy) {
+            let is_borrowed = borrowed.contains(&entry.locality);
+            // An entry for a cluster's gateways stands for all of its zones.
+            let covers = |zone: &Locality| match entry.route {
+                Route::Direct => *zone == entry.locality,
+                Route::Gateway => zone.cluster == entry.locality.cluster,
+            };
+            let zones = &if is_borrowed { stable } else { canary }.assembled.view.localities;
+            for (zone, state) in zones.iter().filter(|(zone, _)| covers(zone)) {
+                let part = Figures::share_of(state.endpoints.ready.into(), entry.ready.into());
+                flows[usize::from(is_borrowed)].push((source.clone(), zone.clone(), rate * entry.share * part));
+            }
+        }
+    }
+    flows
 }
 
 fn pods(fractional: f64) -> u32 {

@@ -40,7 +40,7 @@ fn lose(texts: &[&str]) -> Question {
 }
 
 fn ask_in(world: &World, question: &Question, context: &Context) -> Result<Prediction, Error> {
-    predict(world.core.planner.clone(), world.now, question, context, || false)
+    predict(world.core.planner.clone(), world.now, question, context, |_| false, || false)
 }
 
 fn ask(world: &World, question: &Question) -> Result<Prediction, Error> {
@@ -194,6 +194,6 @@ fn a_wrong_scope_gets_the_nearest_name() {
         assert_eq!(ask(&world, &lose(scopes)).unwrap_err().to_string(), message);
     }
     assert!("east".parse::<Scopes>().unwrap_err().ends_with("or `each-region`, `each-cluster` or `each-zone`"));
-    let cancelled = predict(world.core.planner.clone(), world.now, &lose(&[]), &Context::default(), || true);
+    let cancelled = predict(world.core.planner.clone(), world.now, &lose(&[]), &Context::default(), |_| false, || true);
     assert_eq!(cancelled, Err(Error::Cancelled));
 }

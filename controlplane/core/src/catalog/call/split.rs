@@ -1,0 +1,126 @@
+//! The plan of a canary: a Service backend of a split that is not the stable one. Pure.
+//!
+//! Its calls leave the cluster as the stable backend's do, never on its own account. If they did, a broken release would
+//! be served by other clusters, and look healthy to its controller.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::num::NonZeroU32;
+
+use portolan_topology::names::{ClusterName, Locality};
+use portolan_topology::plan::{Plan, PlannedLocality, Reason};
+use portolan_topology::policy::model::Effective;
+
+use crate::catalog::answer::ServedService;
+
+type Entries<'a> = Vec<&'a PlannedLocality>;
+
+/// What the clients of a canary are served, given the answers for the `stable` backend and for its `own` name.
+pub(super) fn serve(stable: &ServedService, own: &ServedService) -> ServedService {
+    let (plan, borrowed) = follow(&stable.plan, &own.plan, &own.policy);
+    let endpoints = plan.priorities.iter().flatten().filter_map(|PlannedLocality { locality, .. }| {
+        let owner = if borrowed.contains(locality) { stable } else { own };
+        Some((locality.clone(), owner.endpoints.get(locality)?.clone()))
+    });
+    ServedService { port: own.port, endpoints: endpoints.collect(), plan, policy: own.policy.clone() }
+}
+
+/// Gives each cluster the share that it has in the `stable` plan. Also returns the localities in which the stable backend
+/// takes the calls, because the canary has nothing usable in that cluster.
+pub(in crate::catalog) fn follow(stable: &Plan, own: &Plan, policy: &Effective) -> (Plan, BTreeSet<Locality>) {
+    let home = &own.client.cluster;
+    let with = |priorities: Vec<Vec<PlannedLocality>>| Plan {
+        priorities: priorities.into_iter().filter(|priority| !priority.is_empty()).collect(),
+        ..own.clone()
+    };
+    let stays = in_use(stable).any(|it| it.locality.cluster == *home);
+    if stays && is_broken_alone(stable, own) {
+        return (with(vec![at_home(own).cloned().collect()]), BTreeSet::new());
+    }
+    let mut unplaced: BTreeMap<&ClusterName, VecDeque<Entries<'_>>> = BTreeMap::new();
+    for priority in &own.priorities {
+        for (cluster, entries) in by_cluster(priority.iter().filter(|it| is_usable(it, stable))) {
+            unplaced.entry(cluster).or_default().push_back(entries);
+        }
+    }
+    let (mut priorities, mut borrowed) = (Vec::new(), BTreeSet::new());
+    for (index, priority) in stable.priorities.iter().enumerate() {
+        // Clients would use a standby in another cluster as soon as the canary refused their connections.
+        let wanted = |it: &&PlannedLocality| !it.unhealthy && (index == 0 || !stays || it.locality.cluster == *home);
+        let mut entries = Vec::new();
+        for (cluster, theirs) in by_cluster(priority.iter().filter(wanted)) {
+            let taken = unplaced.get_mut(cluster).map(|own| own.pop_front().unwrap_or_default()).unwrap_or_else(|| {
+                let lent = theirs.iter().copied().filter(|it| may_borrow(policy, &it.locality));
+                borrowed.extend(lent.clone().map(|it| it.locality.clone()));
+                lent.collect()
+            });
+            let scale = weight(&theirs) / weight(&taken);
+            entries.extend(taken.into_iter().map(|it| PlannedLocality {
+                weight: NonZeroU32::new((scale * f64::from(it.weight.get())).round() as u32).unwrap_or(NonZeroU32::MIN),
+                share: 0.0,
+                because: theirs[0].because.clone(),
+                ..it.clone()
+            }));
+        }
+        priorities.push(entries);
+    }
+    let Some(first) = priorities.first_mut().filter(|first| !first.is_empty()) else {
+        // There is nothing to follow: the stable backend is unusable, or used only where the canary's calls must not go.
+        return (own.clone(), BTreeSet::new());
+    };
+    let sum = weight(&first.iter().collect::<Vec<_>>());
+    first.iter_mut().for_each(|it| it.share = f64::from(it.weight.get()) / sum);
+    let standbys = unplaced.remove(home).into_iter().flatten();
+    let standby = |it: &PlannedLocality| PlannedLocality { share: 0.0, ..it.clone() };
+    priorities.extend(standbys.map(|entries| entries.into_iter().map(standby).collect()));
+    (with(priorities), borrowed)
+}
+
+/// Whether the canary has no ready pod in the client's cluster, for a reason that does not affect the stable backend.
+fn is_broken_alone(stable: &Plan, own: &Plan) -> bool {
+    let home = &own.client.cluster;
+    let leaves = in_use(stable).any(|it| it.locality.cluster != *home);
+    let shares_fault = at_home(stable).any(|theirs| {
+        let lost_zone = theirs.ready == 0 && at_home(own).any(|it| it.locality == theirs.locality);
+        lost_zone || (leaves && theirs.ready < theirs.total)
+    });
+    at_home(own).all(|it| it.ready == 0) && own.omitted.iter().all(|it| it.cluster != *home) && !shares_fault
+}
+
+/// Whether an entry of the canary's own plan may take calls. A drained one may until the stable backend has left too.
+fn is_usable(entry: &PlannedLocality, stable: &Plan) -> bool {
+    let is_leaving = |it: &PlannedLocality| {
+        it.locality.cluster == entry.locality.cluster
+            && matches!(it.because, Reason::Drained { .. } | Reason::DrainedButLast { .. } | Reason::Ramping { .. })
+    };
+    match entry.because {
+        _ if entry.unhealthy || entry.ready == 0 => false,
+        // Its pods are ready but unreachable. In the client's own cluster, that must stay visible.
+        Reason::NothingReady => entry.locality.cluster == stable.client.cluster,
+        Reason::Drained { .. } if entry.share > 0.0 => true,
+        Reason::Drained { .. } | Reason::DrainedButLast { .. } => in_use(stable).any(is_leaving),
+        _ => true,
+    }
+}
+
+/// Whether the canary's restrictions let its calls go to `locality`, which those of the stable backend allow.
+fn may_borrow(policy: &Effective, locality: &Locality) -> bool {
+    policy.locality.allowed_regions.as_ref().is_none_or(|allowed| allowed.contains(&locality.region))
+}
+
+fn in_use(plan: &Plan) -> impl Iterator<Item = &PlannedLocality> {
+    plan.priorities.iter().take(1).flatten().filter(|it| !it.unhealthy)
+}
+
+fn at_home(plan: &Plan) -> impl Iterator<Item = &PlannedLocality> {
+    plan.priorities.iter().flatten().filter(|it| it.locality.cluster == plan.client.cluster)
+}
+
+fn by_cluster<'a>(entries: impl Iterator<Item = &'a PlannedLocality>) -> BTreeMap<&'a ClusterName, Entries<'a>> {
+    let mut clusters: BTreeMap<_, Entries<'a>> = BTreeMap::new();
+    entries.for_each(|entry| clusters.entry(&entry.locality.cluster).or_default().push(entry));
+    clusters
+}
+
+fn weight(entries: &[&PlannedLocality]) -> f64 {
+    entries.iter().map(|it| f64::from(it.weight.get())).sum()
+}

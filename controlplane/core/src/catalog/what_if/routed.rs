@@ -1,0 +1,81 @@
+//! The ways in which each service is called: by its own name, or as the backend of a route.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use portolan_topology::names::{Locality, ServiceId};
+
+use crate::catalog::call::{self, Leg};
+use crate::catalog::core::Core;
+use crate::catalog::model::Served;
+use crate::catalog::planner::Planner;
+use crate::catalog::ports;
+use crate::catalog::served::{NameScope, PortRef, Query};
+
+/// The legs of this cluster's routes under federated names. Other clusters are taken to have the same routes.
+#[derive(Default)]
+pub(super) struct Legs {
+    by_backend: BTreeMap<ServiceId, BTreeSet<Leg>>,
+    /// By stable leg, the legs that follow it.
+    canaries: BTreeMap<Leg, BTreeSet<Leg>>,
+}
+
+impl Legs {
+    /// Resolves the rules that concern one of `services`, or all rules if there is none.
+    pub(super) fn new(planner: &Planner, client: &Locality, services: &[ServiceId], now: Duration) -> Self {
+        let (core, mut legs) = (Core::of(planner.clone()), Self::default());
+        for (id, (port, backends)) in planner.routes.iter().flat_map(|(id, all)| all.iter().map(move |it| (id, it))) {
+            let mut named = backends.iter().filter_map(|it| Some(&it.backend.as_ref()?.0.service)).chain([id]);
+            if !services.is_empty() && !named.any(|service| services.contains(service)) {
+                continue;
+            }
+            for number in numbers(planner, id).into_iter().filter(|number| port.is_none_or(|port| port == *number)) {
+                let query = federated(id, number, client);
+                let Served::Present(service) = core.preview(&query.clone().into(), now) else { continue };
+                let parts = call::resolve(&query, &service, backends, &mut |call| core.preview(call, now));
+                for leg in parts.into_iter().filter_map(|part| part.leg) {
+                    if let Some(stable) = leg.stable() {
+                        legs.canaries.entry(stable).or_default().insert(leg.clone());
+                    }
+                    legs.by_backend.entry(leg.query.service.clone()).or_default().insert(leg);
+                }
+            }
+        }
+        legs
+    }
+
+    /// The services that routes lead to.
+    pub(super) fn backends(&self) -> impl Iterator<Item = &ServiceId> {
+        self.by_backend.keys()
+    }
+
+    pub(super) fn canaries_of(&self, stable: &Leg) -> impl Iterator<Item = &Leg> {
+        self.canaries.get(stable).into_iter().flatten()
+    }
+
+    /// Every leg that leads to `id`. A backend is called by its own name only if it is `dialed`.
+    pub(super) fn of(&self, planner: &Planner, id: &ServiceId, client: &Locality, dialed: bool) -> Vec<Leg> {
+        let mut legs: Vec<Leg> = self.by_backend.get(id).into_iter().flatten().cloned().collect();
+        if dialed || legs.is_empty() {
+            let all = numbers(planner, id);
+            let called = all.iter().copied().filter(|port| planner.findings.is_called(&planner.inputs, id, *port));
+            let mut ports: Vec<u16> = called.collect();
+            if ports.is_empty() {
+                ports.extend(all.first());
+            }
+            legs.extend(ports.into_iter().map(|port| Leg { query: federated(id, port, client), routed: None }));
+        }
+        legs
+    }
+}
+
+fn federated(id: &ServiceId, port: u16, client: &Locality) -> Query {
+    Query { service: id.clone(), port: PortRef::Number(port), scope: NameScope::Federation, client: client.clone() }
+}
+
+/// The port numbers of `id` in all clusters, the nearest cluster's first.
+fn numbers(planner: &Planner, id: &ServiceId) -> Vec<u16> {
+    let mut seen = BTreeSet::new();
+    let all = ports::by_cluster(&planner.inputs, id).flat_map(|(_, ports)| ports).map(|port| port.number);
+    all.filter(|number| seen.insert(*number)).collect()
+}

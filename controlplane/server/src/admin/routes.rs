@@ -1,0 +1,66 @@
+//! The part of `explain` that shows a service's routes: each rule's split, and each backend's plan.
+
+use portolan_core::catalog::LiveCatalog;
+use portolan_core::catalog::call::{self, Part};
+use portolan_core::catalog::model::Served;
+use portolan_core::catalog::served::{NameScope, Query};
+use portolan_core::gateway::plan::{Matching, PathMatch, ServiceRoute};
+use portolan_topology::names::ServicePort;
+use portolan_topology::plan::Plan;
+use serde::{Deserialize, Serialize};
+
+/// One match of a route's rule.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct RuleShown {
+    /// The calls that it applies to, in words.
+    pub matches: String,
+    /// The backends that have a weight.
+    pub backends: Vec<BackendShown>,
+}
+
+/// Where a part of a rule's calls goes.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct BackendShown {
+    /// The fraction of the rule's calls.
+    pub share: f64,
+    /// `None` if the backend does not exist, so that these calls fail.
+    pub plan: Option<Plan>,
+    /// Whether the calls cannot leave the cluster.
+    pub cluster_local: bool,
+    /// The stable backend, with which these calls leave the cluster.
+    pub follows: Option<ServicePort>,
+}
+
+pub(super) fn explain(catalog: &LiveCatalog, query: &Query, routes: &[&ServiceRoute]) -> Vec<RuleShown> {
+    let rule = |route: &&ServiceRoute| {
+        let Served::Present(service) = catalog.preview(&query.clone().into()) else { return None };
+        let parts = call::resolve(query, &service, &route.backends(), &mut |call| catalog.preview(call));
+        let sum: f64 = parts.iter().map(|part| f64::from(part.weight)).sum();
+        let backend = |Part { leg, weight, served }| BackendShown {
+            share: f64::from(weight) / sum,
+            plan: if let Served::Present(served) = served { Some(served.plan.clone()) } else { None },
+            cluster_local: leg.as_ref().is_some_and(|leg| leg.query.scope == NameScope::Cluster),
+            follows: leg.and_then(|leg| leg.routed?.stable),
+        };
+        let backends = parts.into_iter().filter(|part| part.weight > 0).map(backend).collect();
+        Some(RuleShown { matches: describe(&route.plan.matching), backends })
+    };
+    routes.iter().filter_map(rule).collect()
+}
+
+fn describe(matching: &Matching) -> String {
+    let path = match &matching.path {
+        PathMatch::Prefix(prefix) if prefix.is_empty() => None,
+        PathMatch::Prefix(prefix) => Some(format!("path under {prefix}")),
+        PathMatch::Exact(path) => Some(format!("path {path}")),
+        PathMatch::Regex(pattern) => Some(format!("path matching {pattern:?}")),
+    };
+    let method = matching.method.iter().map(|method| format!("method {method}"));
+    let headers = matching.headers.iter().map(|header| {
+        format!("header {} {} {:?}", header.name, if header.regex { "matching" } else { "=" }, header.value)
+    });
+    let conditions: Vec<_> = path.into_iter().chain(method).chain(headers).collect();
+    if conditions.is_empty() { "any call".to_owned() } else { conditions.join(", ") }
+}
