@@ -13,6 +13,11 @@ use crate::catalog::served::{NameScope, PortRef};
 /// The group and kind of a ServiceImport, which names a service across the federation.
 pub(super) const IMPORT: (&str, &str) = ("multicluster.x-k8s.io", "ServiceImport");
 
+/// Whether `group` is that of Services. Routes written for Linkerd spell it `core`.
+pub(super) fn is_core(group: &str) -> bool {
+    matches!(group, "" | "core")
+}
+
 /// Whether a route needs a ReferenceGrant for backends in other namespaces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Access {
@@ -68,7 +73,7 @@ fn upstream(
     objects: &Snapshot,
     access: Access,
 ) -> Result<Upstream, Fault> {
-    let group = reference.object.group.as_deref().unwrap_or_default();
+    let group = reference.object.group.as_deref().filter(|group| !is_core(group)).unwrap_or_default();
     let kind = kind_of(reference);
     let scope = match (group, kind) {
         ("", "Service") => NameScope::Cluster,

@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use portolan_topology::names::ServiceId;
 
-use super::backends::{Access, IMPORT};
+use super::accepted::{Accepted, Versions};
+use super::backends::{Access, IMPORT, is_core};
 use super::conditions::{Fault, ParentStatus, Statuses, condition};
 use super::objects::{GROUP, HeaderModifier, Object, ObjectName, ParentRef, RouteKind, RouteSpec};
 use super::plan::{Action, Attachment, Backend, Forward, Known, Matching, RoutePlan, ServiceRoute, ServiceRoutes};
@@ -21,13 +22,14 @@ use crate::catalog::served::{NameScope, PortRef};
 /// state.
 pub(super) fn routes(
     objects: &Snapshot,
+    accepted: &mut Accepted,
     known: &dyn Fn(&Backend) -> Known,
     statuses: &mut Statuses,
 ) -> BTreeMap<ServiceId, Arc<ServiceRoutes>> {
     let mut services = BTreeMap::new();
     // GRPCRoutes go first: on the same port they take precedence, because they are specific to gRPC.
-    attach_all(&objects.grpc_routes, objects, known, &mut services, statuses);
-    attach_all(&objects.http_routes, objects, known, &mut services, statuses);
+    attach_all(&objects.grpc_routes, &mut accepted.grpc, objects, known, &mut services, statuses);
+    attach_all(&objects.http_routes, &mut accepted.http, objects, known, &mut services, statuses);
     services.into_iter().map(|(service, making)| (service, Arc::new(making.done()))).collect()
 }
 
@@ -63,6 +65,7 @@ struct Parent {
 
 fn attach_all<R: AnyRule>(
     routes: &BTreeMap<ObjectName, Arc<Object<RouteSpec<R>>>>,
+    versions: &mut Versions<R>,
     objects: &Snapshot,
     known: &dyn Fn(&Backend) -> Known,
     services: &mut BTreeMap<ServiceId, Making>,
@@ -76,13 +79,16 @@ fn attach_all<R: AnyRule>(
             continue;
         }
         let validated = validate_route(name, &route.spec, objects, Access::Open, known);
-        let steered = steered(&route.spec, &validated);
+        let mut attach = |parent: &ParentRef, spec: &RouteSpec<R>, validated: &ValidatedRoute| {
+            let parent = read(name, parent, known)?;
+            attach(R::KIND, position, &parent, &steered(spec, validated)?, known, services)
+        };
         let parent_statuses = parents.into_iter().map(|parent| {
-            let accepted = read(name, parent, known).and_then(|parent| {
-                let rules = steered.as_ref().map_err(Clone::clone)?;
-                attach(R::KIND, position, &parent, rules, known, services)
+            let result = attach(parent, &route.spec, &validated);
+            let fault = versions.settle((name, route), parent, result, |parent, spec| {
+                attach(parent, spec, &validate_route(name, spec, objects, Access::Open, known))
             });
-            let accepted = condition("Accepted", accepted.err().as_ref());
+            let accepted = condition("Accepted", fault.as_ref());
             let resolved = condition("ResolvedRefs", validated.resolved.as_ref());
             let observed_generation = route.metadata.generation;
             ParentStatus { parent: parent.clone(), observed_generation, conditions: vec![accepted, resolved] }
@@ -96,7 +102,7 @@ fn attach_all<R: AnyRule>(
 fn is_service(parent: &ParentRef) -> bool {
     let group = parent.object.group.as_deref().unwrap_or(GROUP);
     match parent.object.kind.as_deref() {
-        Some("Service") => group.is_empty() || group == GROUP,
+        Some("Service") => is_core(group) || group == GROUP,
         Some(kind) => (group, kind) == IMPORT,
         None => false,
     }

@@ -4,6 +4,8 @@
 //! [`planner`] is a pure function from objects and backend state to plans and conditions. [`live`] feeds it and
 //! publishes the results. This module does no network I/O and does not depend on xDS.
 
+#[doc(hidden)]
+pub mod accepted;
 mod backends;
 #[doc(hidden)]
 pub mod compat;

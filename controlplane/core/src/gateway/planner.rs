@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use portolan_topology::names::ServiceId;
 
+use super::accepted::{Accepted, Versions};
 use super::backends::Access;
 pub use super::compat::plan;
 use super::conditions::{Condition, Fault, GatewayStatus, ParentStatus, Statuses, condition};
@@ -41,6 +42,19 @@ pub struct Planned {
 /// Plans all Gateways and routes. `known` looks up a backend's state.
 #[doc(hidden)]
 pub fn plan_snapshot(objects: &Snapshot, certificates: &Certificates, known: impl Fn(&Backend) -> Known) -> Planned {
+    plan_next(objects, certificates, &mut Accepted::default(), known)
+}
+
+/// Like [`plan_snapshot`], but a rejected route is replaced by its version in `accepted`, which is then updated.
+#[doc(hidden)]
+pub fn plan_next(
+    objects: &Snapshot,
+    certificates: &Certificates,
+    accepted: &mut Accepted,
+    known: impl Fn(&Backend) -> Known,
+) -> Planned {
+    accepted.http.begin();
+    accepted.grpc.begin();
     let ours = objects.gateways.iter().filter_map(|(name, object)| {
         let class = objects.classes.0.get(&object.spec.gateway_class_name)?;
         Some((name, Gateway::new(name, object, *class, certificates, objects)))
@@ -58,8 +72,8 @@ pub fn plan_snapshot(objects: &Snapshot, certificates: &Certificates, known: imp
         }
         found
     };
-    attach_all(&objects.http_routes, objects, &mut gateways, &look, &mut planned.statuses);
-    attach_all(&objects.grpc_routes, objects, &mut gateways, &look, &mut planned.statuses);
+    attach_all(&objects.http_routes, &mut accepted.http, objects, &mut gateways, &look, &mut planned.statuses);
+    attach_all(&objects.grpc_routes, &mut accepted.grpc, objects, &mut gateways, &look, &mut planned.statuses);
     for (name, gateway) in gateways {
         planned.statuses.gateways.insert(name.clone(), gateway.status());
         match gateway.plan() {
@@ -67,7 +81,7 @@ pub fn plan_snapshot(objects: &Snapshot, certificates: &Certificates, known: imp
             None => drop(planned.refused.insert(name.clone())),
         }
     }
-    planned.services = mesh::routes(objects, &look, &mut planned.statuses);
+    planned.services = mesh::routes(objects, accepted, &look, &mut planned.statuses);
     (planned.backends, planned.pending) = looked_up.into_inner();
     planned
 }
@@ -190,6 +204,7 @@ fn site(listener: &Hostname, entries: &[Entry], narrower: &[&Hostname]) -> Site 
 
 fn attach_all<R: AnyRule>(
     routes: &BTreeMap<ObjectName, Arc<Object<RouteSpec<R>>>>,
+    versions: &mut Versions<R>,
     objects: &Snapshot,
     gateways: &mut BTreeMap<&ObjectName, Gateway<'_>>,
     known: &dyn Fn(&Backend) -> Known,
@@ -204,7 +219,11 @@ fn attach_all<R: AnyRule>(
             let validated = validate_route(name, &route.spec, objects, Access::ByGrant, known);
             let parent_statuses = parents.into_iter().filter(|parent| is_gateway(parent)).filter_map(|parent| {
                 let gateway = gateways.get_mut(&gateway_of(name, parent))?;
-                let accepted = attach::<R>(name, position, parent, &validated, gateway).err();
+                let result = attach::<R>(name, position, parent, &validated, gateway);
+                let accepted = versions.settle((name, route), parent, result, |parent, spec| {
+                    let validated = validate_route(name, spec, objects, Access::ByGrant, known);
+                    attach::<R>(name, position, parent, &validated, gateway)
+                });
                 let resolved = condition("ResolvedRefs", validated.resolved.as_ref());
                 let conditions = vec![condition("Accepted", accepted.as_ref()), resolved];
                 Some(ParentStatus {

@@ -3,7 +3,7 @@
 use super::backends::{Access, shares};
 use super::conditions::Fault;
 use super::hostname::Hostname;
-use super::objects::{ObjectName, RouteSpec};
+use super::objects::{ObjectName, RouteKind, RouteSpec};
 use super::plan::{Backend, Known};
 use super::rules::{AnyRule, Rule, RuleAction};
 use super::snapshot::Snapshot;
@@ -29,7 +29,9 @@ pub(super) fn validate_route<R: AnyRule>(
     let hostnames = spec.hostnames.iter().map(|host| Hostname::read(Some(host)));
     let hostnames = hostnames.collect::<Result<Vec<_>, _>>().map_err(|message| Fault::new("UnsupportedValue", message));
     let mut resolved = None;
-    let rules = spec.rules.iter().map(|rule| {
+    // An API server gives an HTTPRoute without rules one that matches everything, but nothing does so for a file.
+    let default = (R::KIND == RouteKind::Http && spec.rules.is_empty()).then(R::default);
+    let rules = spec.rules.iter().chain(&default).map(|rule| {
         let mut validated = rule.validate()?;
         if let RuleAction::Forward(forward) = &mut validated.action {
             let (found, fault) = shares((R::KIND, name), rule.backend_refs(), objects, access, known);

@@ -49,7 +49,7 @@ pub(super) enum RuleAction {
 }
 
 /// An HTTPRoute or GRPCRoute rule.
-pub(super) trait AnyRule {
+pub(super) trait AnyRule: Default {
     /// The kind of route that contains this rule.
     const KIND: RouteKind;
 

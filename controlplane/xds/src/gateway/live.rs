@@ -12,12 +12,13 @@ use std::time::Duration;
 use futures::future::join_all;
 use portolan_core::catalog::model::{Answers, Served};
 use portolan_core::catalog::served::{Catalog, PortRef, Query};
+use portolan_core::gateway::accepted::Accepted;
 use portolan_core::gateway::conditions::Statuses;
 use portolan_core::gateway::grants::Grants;
 use portolan_core::gateway::listeners::{CertificateState, Certificates};
 use portolan_core::gateway::objects::{Certificate, GROUP, ObjectName};
 use portolan_core::gateway::plan::{Backend, GatewayPlan, Known};
-use portolan_core::gateway::planner::{Planned, plan_snapshot};
+use portolan_core::gateway::planner::{Planned, plan_next};
 use portolan_core::gateway::snapshot::Snapshot;
 use portolan_core::tasks::changed;
 use portolan_core::tasks::{self, Tasks};
@@ -115,6 +116,7 @@ struct Stage {
     /// The validation result for the last seen content of each Secret.
     certificates: Certificates,
     seen: BTreeMap<ObjectName, Arc<Certificate>>,
+    accepted: Accepted,
     backends: BTreeMap<Backend, Followed>,
     /// The catalog watches of the backends that the last plan added.
     new_backends: Vec<Answers>,
@@ -197,7 +199,7 @@ impl Stage {
             let of = |backend: &Backend| {
                 self.backends.get(backend).map_or(Known::NotYet, |it| known(&it.slot.clone().latest()))
             };
-            let planned = plan_snapshot(objects, &self.certificates, of);
+            let planned = plan_next(objects, &self.certificates, &mut self.accepted, of);
             self.backends.retain(|backend, _| planned.backends.contains(backend));
             let new: Vec<_> = planned.backends.iter().filter(|it| !self.backends.contains_key(it)).cloned().collect();
             if new.is_empty() {
@@ -376,6 +378,25 @@ spec: {{parentRefs: [{{name: {name}}}], rules: [{{backendRefs: [{{name: {name}, 
         let service = ServedService { policy: Arc::new(policy), ..(*service).clone() };
         catalog.publish("edge.shop", &Served::Present(Arc::new(service)));
         assert_eq!(encodes(&both), 2, "a policy holds for the routes that lead to its service");
+    }
+
+    #[tokio::test]
+    async fn a_gateway_serves_the_last_accepted_version_of_a_route_until_it_is_deleted() {
+        let (catalog, mut stage) = (FakeCatalog::default(), Stage::default());
+        catalog.publish("edge.shop", &served(&["10.0.0.1:80"]));
+        let mut plan = |text: &str| {
+            let planned = stage.plan(&snapshot(text), &catalog, &place("a"));
+            let troubles = planned.statuses.troubles().into_iter().map(|trouble| trouble.condition.message);
+            (planned.gateways[&ObjectName::new("shop", "edge")].upstreams().len(), troubles.collect::<String>())
+        };
+        let mirrored = gateway("edge").replace("rules: [{", "rules: [{filters: [{type: RequestMirror}], ");
+        let rejected = "the filter `RequestMirror` is not supported yet";
+        assert_eq!(plan(&gateway("edge")), (1, String::new()));
+        for _ in 0..2 {
+            assert_eq!(plan(&mirrored), (1, format!("{rejected}; the last accepted version is still served")));
+        }
+        assert_eq!(plan(GATEWAY), (0, String::new()));
+        assert_eq!(plan(&mirrored), (0, rejected.to_owned()));
     }
 
     #[tokio::test]

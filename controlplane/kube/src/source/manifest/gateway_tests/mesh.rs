@@ -56,6 +56,19 @@ fn the_routes_of_a_service_are_merged_in_the_order_of_matching() {
 }
 
 #[test]
+fn the_core_group_may_be_spelled_out() {
+    let rules = "rules: [{backendRefs: [{group: core, kind: Service, name: a, port: 1}]}]";
+    let text = route("GRPCRoute", "r", "[{group: core, kind: Service, name: checkout}]", rules);
+    assert_eq!(met(&text), ["grpc /* -> h2 a.shop:1*1"]);
+}
+
+#[test]
+fn an_http_route_without_rules_matches_everything() {
+    let without = met(&routes(&[("HTTPRoute", "r", "hostnames: []")]));
+    assert_eq!(without, met(&routes(&[("HTTPRoute", "r", "rules: [{matches: [{path: {value: /}}]}]")])));
+}
+
+#[test]
 fn one_parent_may_be_a_gateway_and_another_a_service() {
     let both = route(
         "HTTPRoute",
