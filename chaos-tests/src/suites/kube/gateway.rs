@@ -282,7 +282,7 @@ async fn served(lab: Lab) -> anyhow::Result<()> {
     objects.put(&objects.grpc_routes, "GRPCRoute", "canary", canary("shop")).await?;
     eventually("the clients of the Service get its route", SOON, || async {
         let routes = envoy.has(ROUTES, "a.shop:80").unwrap_or_default();
-        Ok((contains(&routes, b"lane") && contains(&routes, b"a.shop.svc.cluster.local:80")).then_some(()))
+        Ok((contains(&routes, b"lane") && !contains(&routes, b"a.shop.svc.cluster.local:80")).then_some(()))
     })
     .await?;
     objects.until_status(&objects.grpc_routes, "canary", of_route, &good).await?;
