@@ -2,6 +2,7 @@ mod last_resort;
 mod live;
 mod ports;
 mod properties;
+mod routes;
 mod scale;
 mod warmup;
 pub(super) mod world;

@@ -2,11 +2,13 @@ use std::num::NonZeroU32;
 
 use portolan_topology::feedback::{CapacitySource, Estimate, Mode};
 use portolan_topology::policy::model::parse;
+use portolan_topology::service::Port;
 
 use super::*;
+use crate::catalog::call::BackendRef;
 use crate::catalog::findings::{Findings, PortFindings};
 use crate::catalog::served::NameScope;
-use crate::catalog::tests::world::{TOPOLOGY, World, cluster, place, query, service};
+use crate::catalog::tests::world::{TOPOLOGY, World, cluster, place, port, query, service};
 use crate::overrides::tests::drain;
 use crate::policy::preview::with_objects;
 
@@ -196,4 +198,65 @@ fn a_wrong_scope_gets_the_nearest_name() {
     assert!("east".parse::<Scopes>().unwrap_err().ends_with("or `each-region`, `each-cluster` or `each-zone`"));
     let cancelled = predict(world.core.planner.clone(), world.now, &lose(&[]), &Context::default(), |_| false, || true);
     assert_eq!(cancelled, Err(Error::Cancelled));
+}
+
+/// Adds `next.shop`, a canary of `cart.shop` with one pod in `e1` that gets 20 calls per second from there.
+fn with_canary(mut world: World) -> World {
+    world.local("next.shop", &[("e1", &["10.0.1.1:80"])]);
+    Arc::make_mut(&mut world.inputs.demand).insert((service("next.shop"), Some("e1".parse().unwrap())), 20.0);
+    world.apply();
+    let backend = |name, weight| BackendRef { backend: Some((port(name), NameScope::Cluster)), weight };
+    let rule = (None, vec![backend(SERVICE, 5), backend("next.shop", 1)]);
+    world.core.planner.routes = Arc::new([(service(SERVICE), vec![rule])].into());
+    world
+}
+
+#[test]
+fn the_stable_backend_takes_the_load_of_a_canary_that_is_lost_or_drained() {
+    let world = with_canary(world(None));
+    for question in [lose(&["region=east"]), Question { drain: scopes(&["region=east"]), ..lose(&[]) }] {
+        let case = ask(&world, &question).unwrap().cases.remove(0);
+        let [cart, next] = &case.services[..] else { panic!("{case:?}") };
+        assert_eq!((cart.before.demand, cart.after.outcome, loads(cart)), (300.0, Outcome::Ok, vec![0.0, 0.0, 320.0]));
+        assert_eq!((next.before.demand, next.after.outcome, loads(next)), (20.0, Outcome::Ok, vec![0.0]));
+    }
+    let context = Context { exported: world.inputs.local.clone(), overrides: Vec::new() };
+    let dialed = predict(world.core.planner.clone(), world.now, &lose(&["region=east"]), &context, |_| true, || false);
+    assert_eq!(only(dialed).after.outcome, Outcome::NoEndpoints, "its own name has nowhere to go");
+}
+
+#[test]
+fn a_backend_is_predicted_under_the_policy_of_the_dialed_service() {
+    let policy = Some(policy("locality: {allowedRegions: [east]}"));
+    let question = Question { policy, services: vec![service(SERVICE)], ..lose(&["region=east"]) };
+    let mut world = with_canary(world(None));
+    world.gossip("west-a", "next.shop", &[("w1", &["10.1.1.1:80"])]);
+    let services = ask(&world, &question).unwrap().cases.remove(0).services;
+    assert_eq!(Vec::from_iter(services.iter().map(|it| it.after.unserved)), [300.0, 20.0]);
+}
+
+#[test]
+fn cluster_local_demand_is_unserved_when_its_cluster_is_lost() {
+    let mut world = world(None);
+    let findings = Findings { local_demand: vec![(Some("e1".parse().unwrap()), 40.0)], ..Findings::default() };
+    world.core.set_findings(vec![(cluster("east-a"), service(SERVICE), findings)], world.now);
+    let cart = only(ask(&world, &lose(&["cluster=east-a"])));
+    assert_eq!((cart.after.outcome, cart.after.unserved), (Outcome::NoEndpoints, 40.0));
+    let ended = only(ask(&world, &Question { lost_demand: LostDemand::Ends, ..lose(&["cluster=east-a"]) }));
+    assert_eq!(ended.after.outcome, Outcome::Ok);
+}
+
+#[test]
+fn the_worst_called_port_represents_the_service() {
+    let mut world = world(None);
+    let cart = Arc::make_mut(Arc::make_mut(&mut world.inputs.local).services.get_mut(&service(SERVICE)).unwrap());
+    cart.ports.push(Port { number: 90, name: Some("admin".to_owned()) });
+    cart.endpoints = [80, 90].map(|number| (number, cart.endpoints.get(&80).unwrap().clone())).into();
+    world.apply();
+    let (scope, (limits, estimates)) = (NameScope::Federation, Default::default());
+    let called = PortFindings { port: 80, scope, follows_estimates: true, limits, estimates };
+    let findings = Findings { ports: vec![called.clone(), PortFindings { port: 90, ..called }], ..Findings::default() };
+    world.core.set_findings(vec![(cluster("east-a"), service(SERVICE), findings)], world.now);
+    let cart = only(ask(&world, &lose(&["region=east"])));
+    assert_eq!((cart.port, cart.after.outcome), (90, Outcome::NoEndpoints));
 }

@@ -1,0 +1,74 @@
+//! The plans of route backends.
+
+use portolan_topology::names::ServicePort;
+
+use super::world::{World, present, query, service, shown};
+use crate::catalog::call::{BackendRef, Call, Via, resolve};
+use crate::catalog::core::Key;
+use crate::catalog::served::NameScope;
+
+type Zones<'a> = &'a [(&'a str, &'a [&'a str])];
+
+/// `cart.shop` selects the pods of `main.shop`, which also runs in the west.
+fn world(main: Zones<'_>, next: Zones<'_>) -> World {
+    let mut world = World::new();
+    for name in ["cart.shop", "main.shop"] {
+        world.local(name, main);
+        world.remote("west-a", name, &[("w1", &["10.2.0.1:80"])]);
+    }
+    world.local("next.shop", next);
+    world
+}
+
+/// What is served for `next.shop` in a split with `main.shop`.
+fn canary(world: &mut World) -> Vec<String> {
+    let backends = [("main.shop", 9), ("next.shop", 1)].map(|(name, weight)| BackendRef {
+        backend: Some((ServicePort { service: service(name), port: 80 }, NameScope::Cluster)),
+        weight,
+    });
+    let dialed = query("cart.shop", "e1/east-a");
+    let answer = present(&world.watch(dialed.clone()).borrow());
+    let parts =
+        resolve(&dialed, &answer, &backends, &mut |call| world.core.watch(call.clone(), world.now).borrow().clone());
+    shown(&parts[1].served)
+}
+
+#[test]
+fn a_canary_stays_with_a_healthy_stable_backend_and_has_no_remote_standby() {
+    let mut world = world(&[("e1", &["10.0.0.1:80"])], &[("e2", &["10.0.1.1:80"])]);
+    world.remote("west-a", "next.shop", &[("w1", &["10.2.1.1:80"])]);
+    assert_eq!(canary(&mut world), ["0 e2/east-a 100% 10.0.1.1:80"]);
+}
+
+#[test]
+fn a_canary_leaves_in_the_proportion_of_the_stable_backend() {
+    let mut world = world(&[("e1", &["10.0.0.1:80", "10.0.0.2:80!"])], &[("e1", &["10.0.1.1:80"])]);
+    assert_eq!(canary(&mut world), ["0 e1/east-a 70% 10.0.1.1:80", "0 w1/west-a 30% 10.2.0.1:80"]);
+    world.remote("west-a", "next.shop", &[("w1", &["10.2.1.1:80"])]);
+    assert_eq!(canary(&mut world), ["0 e1/east-a 70% 10.0.1.1:80", "0 w1/west-a 30% 10.2.1.1:80"]);
+}
+
+#[test]
+fn a_canary_in_a_lost_zone_is_not_broken_alone() {
+    let main: Zones<'_> = &[("e1", &["10.0.0.1:80"]), ("e2", &["10.0.0.2:80!"])];
+    assert_eq!(canary(&mut world(main, &[("e2", &["10.0.1.1:80!"])])), ["0 e1/east-a 100% 10.0.0.1:80"]);
+    assert_eq!(canary(&mut world(main, &[("e1", &["10.0.1.1:80!"])])), ["0 e1/east-a 0% 10.0.1.1:80!"]);
+}
+
+#[test]
+fn a_backend_follows_changes_of_the_dialed_policy_and_keeps_its_own_saved_plan() {
+    let mut world = World::new();
+    world.local("a.shop", &[]);
+    world.remote("west-a", "b.other", &[("w1", &["10.2.0.1:80"])]);
+    let via = Some(Via { dialed: ServicePort { service: service("a.shop"), port: 80 }, served: true });
+    let routed = world.core.watch(Call { query: query("b.other", "e1/east-a"), via }, world.now);
+    let direct = world.watch(query("b.other", "e1/east-a"));
+    assert_eq!(shown(&routed.borrow()), shown(&direct.borrow()));
+    world.policy("locality: {allowedRegions: [east]}");
+    assert_eq!((shown(&routed.borrow()).len(), shown(&direct.borrow()).len()), (0, 1));
+
+    let keys = Vec::from_iter(world.core.to_remember(world.now).into_keys());
+    assert_eq!(serde_json::from_str::<Vec<Key>>(&serde_json::to_string(&keys).unwrap()).unwrap(), keys);
+    assert_eq!(serde_json::to_string(&keys[0]).unwrap(), serde_json::to_string(&keys[0].plan).unwrap());
+    assert_eq!(keys.len(), 2);
+}
