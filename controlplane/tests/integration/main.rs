@@ -14,6 +14,7 @@ mod fleet;
 mod overrides;
 mod policy_commands;
 mod problems;
+mod routes;
 mod serve;
 mod starting;
 mod structure;
