@@ -163,11 +163,11 @@ pub fn resolve(dialed: &Query, service: &Arc<ServedService>, backends: &[Backend
     backends.iter().map(part).collect()
 }
 
-/// The stable backend of a split: the one that has most of the dialed Service's pods, or else the heaviest that has any
-/// pods. Weights alone would not do, because a canary ends up with all of them.
+/// The stable backend of a split: of those with a ready pod anywhere, the one with most of the dialed Service's pods,
+/// or else the heaviest. Weights alone would not do, because a canary ends up with all of them.
 fn stable<'a>(dialed: &ServedService, candidates: &'a [(ServicePort, u64, Served)]) -> Option<&'a ServicePort> {
     let present = |(backend, weight, served): &'a (ServicePort, u64, Served)| match served {
-        Served::Present(served) => Some((backend, *weight, has_pods(served), local_pods(served))),
+        Served::Present(served) => Some((backend, *weight, is_ready(served), local_pods(served))),
         Served::NotYet | Served::Absent => None,
     };
     let candidates: Vec<_> = candidates.iter().filter_map(present).collect();
@@ -177,12 +177,16 @@ fn stable<'a>(dialed: &ServedService, candidates: &'a [(ServicePort, u64, Served
         has_pods(dialed) && (selected.is_empty() || candidates.iter().any(|(.., pods)| !pods.is_disjoint(&selected)));
     // A backend that has lost all of its local pods may still be the stable one.
     let comparable = candidates.iter().all(|(_, weight, _, pods)| *weight == 0 || !pods.is_empty());
-    let best = candidates.iter().min_by_key(|(_, weight, has_pods, pods)| {
+    let best = candidates.iter().min_by_key(|(_, weight, is_ready, pods)| {
         let shared = pods.intersection(&selected).count();
         let is_foreign = related && !pods.is_empty() && shared == 0;
-        (!has_pods, is_foreign, Reverse(if comparable && *weight > 0 { shared } else { 0 }), Reverse(*weight))
+        (!is_ready, is_foreign, Reverse(if comparable && *weight > 0 { shared } else { 0 }), Reverse(*weight))
     });
     best.map(|(backend, ..)| *backend)
+}
+
+fn is_ready(service: &ServedService) -> bool {
+    service.plan.priorities.iter().flatten().any(|entry| entry.ready > 0)
 }
 
 fn has_pods(service: &ServedService) -> bool {

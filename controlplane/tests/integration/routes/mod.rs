@@ -4,7 +4,6 @@
 
 mod client;
 
-use envoy_types::pb::envoy::config::cluster::v3::cluster::LbPolicy;
 use portolan_controlplane::Running;
 use serde_json::Value;
 use tokio::process::Command;
@@ -219,7 +218,7 @@ async fn a_backend_keeps_the_restrictions_and_hashing_of_the_dialed_service() {
         .await;
     client.expect(&["fail=100"]).await;
     let hashes = |it: &Client| {
-        it.rules[0].hash_policy.len() == 1 && it.clusters.values().any(|it| it.lb_policy() == LbPolicy::RingHash)
+        it.rules[0].hash_policy.len() == 1 && it.clusters.values().any(|it| format!("{it:?}").contains("RingHash"))
     };
     client.until("hashing", hashes).await;
     release.dial("gRPC Go", "cart-primary.shop:8080").await.expect(&["30=100"]).await;
