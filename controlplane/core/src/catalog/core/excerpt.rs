@@ -9,11 +9,12 @@ use std::time::Duration;
 use portolan_federation::model::{Remote, RemoteCluster};
 use portolan_topology::names::{ClusterName, ServiceId, ServicePort};
 
-use super::{Core, Inputs, PlanKey, Query, plan_key};
+use super::{Core, Inputs, Key, PlanKey, Query, plan_key};
 
 impl Core {
     /// A catalog that gives the same results for `key` as this one.
     pub(in crate::catalog) fn excerpt(&self, key: &PlanKey, now: Duration) -> Self {
+        let key = &Key::from(key.clone());
         let mut planner = self.planner.clone();
         planner.inputs = self.inputs_of(&key.service);
         // Without the policy, which `planner` has indexed already, a new catalog costs nothing.
@@ -28,7 +29,7 @@ impl Core {
 
     /// The excerpt for the plan of `query`. `None` if the name does not resolve.
     pub(in crate::catalog) fn excerpt_for(&self, query: &Query, now: Duration) -> Option<Self> {
-        Some(self.excerpt(&plan_key(query, self.port_of(query, now)?), now))
+        Some(self.excerpt(&plan_key(&query.clone().into(), self.port_of(query, now)?), now))
     }
 
     /// The inputs, with only `service` in the remote state.
@@ -76,7 +77,7 @@ mod tests {
             let query = query("b.shop", client);
             let excerpt = core.excerpt_for(&query, now).unwrap();
             let explained = excerpt.explain(&query, now).unwrap();
-            let key = plan_key(&query, explained.port);
+            let key = plan_key(&query.clone().into(), explained.port);
             assert_eq!(explained.watched, watched);
             assert_eq!(Some(explained), core.explain(&query, now));
             assert_eq!(excerpt.endpoints(&query, now), core.endpoints(&query, now));
