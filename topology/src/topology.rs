@@ -43,12 +43,15 @@ pub struct Topology {
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct FullTopology {
-    /// The fields that the planner reads.
+    /// The fields of 0.1.0.
     #[serde(skip)]
     pub base: Arc<Topology>,
     /// The clusters that may write policy; `None` allows every cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub policy_writers: Option<BTreeSet<ClusterName>>,
+    /// The name of the boundary of each region that is in one.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub boundaries: BTreeMap<RegionName, String>,
 }
 
 impl FullTopology {

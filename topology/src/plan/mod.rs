@@ -38,6 +38,8 @@ use crate::names::{ClusterName, Locality, RegionName, ServiceId};
 use bugs::spoilt;
 pub use loads::{Constraint, Inflow, Load};
 pub use pace::{Paced, pace, pace_with};
+#[doc(hidden)]
+pub use solution::full_target;
 pub use solution::{Solution, target};
 
 /// Passes a stage's result through unchanged. In tests, a seeded bug may corrupt it here, to show that the property

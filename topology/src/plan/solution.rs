@@ -16,7 +16,8 @@ use super::tiers::Layout;
 use crate::feedback::Feedback;
 use crate::names::Locality;
 use crate::policy::EffectivePolicy;
-use crate::topology::Topology;
+use crate::policy::model::Effective;
+use crate::topology::{FullTopology, Topology};
 use crate::view::{Liveness, ServiceView};
 
 /// Utilizations that differ by less than this are equal.
@@ -30,6 +31,13 @@ const ROUNDS: usize = 5;
 #[must_use]
 pub fn target(view: &ServiceView, client: &Locality, topology: &Topology, policy: &EffectivePolicy) -> Plan {
     Solution::new(view, topology, policy, &Feedback::default()).plan(client)
+}
+
+/// Like [`target`], with all fields of the topology and the policy.
+#[doc(hidden)]
+#[must_use]
+pub fn full_target(view: &ServiceView, client: &Locality, topology: &FullTopology, policy: &Effective) -> Plan {
+    Solution::full(view, topology, policy, &Feedback::default()).plan(client)
 }
 
 /// The target allocation for all sources of one service port. The same input gives the same solution on every control
@@ -84,6 +92,21 @@ impl<'a> Solution<'a> {
         let world = World::new(view, topology, policy);
         let (layout, capacities) = (Layout::new(&world), Capacities::new(&world, &feedback.estimates));
         Self { world, layout, capacities, feedback, cluster_local: None, solved: OnceLock::new() }
+    }
+
+    /// Like [`Solution::new`], with all fields of the topology and the policy. Clusters that `stayWithin` excludes appear
+    /// nowhere in a plan, because the released [`OmittedBecause`](super::OmittedBecause) cannot name that reason.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn full(
+        view: &'a ServiceView,
+        topology: &'a FullTopology,
+        policy: &'a Effective,
+        feedback: &'a Feedback,
+    ) -> Self {
+        let mut solution = Self::new(view, topology, policy, feedback);
+        solution.world.stay_within = policy.stay_within.map(|scope| (scope, topology));
+        solution
     }
 
     /// Adds the requests per second, by source, to the service's cluster-local name. They use capacity and cannot move.

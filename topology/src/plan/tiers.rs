@@ -195,6 +195,10 @@ impl<'a> Layout<'a> {
         let mut groups: Vec<((Rank, usize), Group)> = Vec::new();
         let mut seen = Vec::with_capacity(world.sites.len());
         for (index, (site, access)) in world.sites.iter().zip(&self.access).enumerate() {
+            if world.stay_within.is_some_and(|(scope, topology)| !scope.allows(topology, client, site.locality)) {
+                seen.push(None);
+                continue;
+            }
             let direct = (network.is_some() && access.network == network) || site.locality.cluster == client.cluster;
             let (unit, weighted) = match (if direct { Some(access.direct) } else { access.gateway }, &access.policy) {
                 (Some(unit), Ok(weighted)) => (unit, weighted),

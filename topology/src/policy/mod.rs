@@ -8,6 +8,7 @@ mod modes;
 mod scope;
 mod set;
 mod spec;
+mod stay_within;
 mod traffic;
 
 pub use compat::{
@@ -26,4 +27,5 @@ pub mod model {
     pub use super::document::parse_model as parse;
     pub use super::set::{PolicyObject, PolicySet, StoredPolicy, conflicts};
     pub use super::spec::{Effective, GATES, Gate, TrafficPolicy, TrafficPolicySpec};
+    pub use super::stay_within::StayWithin;
 }

@@ -8,8 +8,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::stay_within::StayWithin;
 use super::{Capacity, Connection, EffectivePolicy, LoadBalancer, LocalityPolicy, OutlierDetection, Retry, TargetRef};
 use crate::feedback::{Mode, Modes};
+use crate::names::Locality;
+use crate::topology::FullTopology;
 
 /// A TrafficPolicy.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -49,6 +52,9 @@ pub struct TrafficPolicySpec {
     /// Whether traffic spills by estimated capacity. It is stored like `path_health`.
     #[serde(skip)]
     pub capacity_estimate: Option<Mode>,
+    /// How far from its client a call may go. Unlike the other fields, the strictest value of any level applies.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stay_within: Option<StayWithin>,
 }
 
 /// A peer feature, and the fields that need it. A cluster without the feature would store a policy without them.
@@ -63,16 +69,19 @@ pub struct Gate {
 }
 
 /// Every field that version 0.1.0 lacks.
-pub const GATES: &[Gate] = &[Gate {
-    feature: "policy-feedback-fields",
-    fields: &["pathHealth", "capacityEstimate"],
-    instead: "set the default of each cluster with `serve --path-health` and `--capacity-estimate`",
-}];
+pub const GATES: &[Gate] = &[
+    Gate {
+        feature: "policy-feedback-fields",
+        fields: &["pathHealth", "capacityEstimate"],
+        instead: "set the default of each cluster with `serve --path-health` and `--capacity-estimate`",
+    },
+    Gate { feature: StayWithin::FEATURE, fields: &["stayWithin"], instead: "use `locality.allowedRegions`" },
+];
 
 /// The policy in force for one service port, with all fields.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Effective {
-    /// The fields that the planner reads.
+    /// The fields of 0.1.0.
     pub base: EffectivePolicy,
     /// `pathHealth`, if a policy sets it.
     pub path_health: Option<Mode>,
@@ -80,6 +89,8 @@ pub struct Effective {
     pub capacity_estimate: Option<Mode>,
     /// The modes in effect. They also depend on the cluster, so its catalog sets them from [`Self::resolve_modes`].
     pub modes: Modes,
+    /// The strictest `stayWithin` that any policy sets.
+    pub stay_within: Option<StayWithin>,
 }
 
 impl Effective {
@@ -103,6 +114,18 @@ impl Effective {
         base.outlier_detection = spec.outlier_detection.or(base.outlier_detection);
         self.path_health = spec.path_health.or(self.path_health);
         self.capacity_estimate = spec.capacity_estimate.or(self.capacity_estimate);
+        self.restrict(spec.stay_within);
+    }
+
+    /// Applies `stay_within` unless a stricter value is in effect.
+    pub fn restrict(&mut self, stay_within: Option<StayWithin>) {
+        self.stay_within = self.stay_within.into_iter().chain(stay_within).min();
+    }
+
+    /// Whether `stayWithin` lets calls from `client` go to `destination`.
+    #[must_use]
+    pub fn stays_within(&self, topology: &FullTopology, client: &Locality, destination: &Locality) -> bool {
+        self.stay_within.is_none_or(|scope| scope.allows(topology, client, destination))
     }
 }
 

@@ -8,7 +8,7 @@ use super::{Cluster, ControlPlane, DEFAULT_PEER_PORT, FullTopology, Link, Region
 use crate::address::HostPort;
 use crate::diagnostic::{Report, Span, one_of};
 use crate::document::{List, Spanned};
-use crate::names::{ClusterName, NetworkName, RegionName, ZoneName, check_subdomain};
+use crate::names::{ClusterName, NetworkName, RegionName, ZoneName, check_label, check_subdomain};
 
 /// Validates one file, and records where each name is defined.
 pub(super) struct Checks<'a> {
@@ -49,10 +49,11 @@ impl<'a> Checks<'a> {
         let regions = self.regions(file.spec.regions);
         let links = self.links(&regions, file.spec.links);
         let failover = self.failover(&regions, file.spec.failover);
+        let boundaries = self.boundaries(&regions, file.spec.boundaries);
         let topology = Topology { name: file.metadata.name.value, regions, links, failover, hash: 0 };
         let config = topology.config_clusters().map(|cluster| &cluster.name);
         let policy_writers = (!self.writers.is_empty()).then(|| self.writers.iter().chain(config).cloned().collect());
-        let mut topology = FullTopology { base: Arc::new(topology), policy_writers };
+        let mut topology = FullTopology { base: Arc::new(topology), policy_writers, boundaries };
         Arc::make_mut(&mut topology.base).hash = topology.full_hash();
         self.voters(&topology, span);
         self.advice(&topology);
@@ -235,6 +236,33 @@ impl<'a> Checks<'a> {
         failover
     }
 
+    /// Boundaries must not overlap. Otherwise a call could leave one through a gateway in a region that it shares.
+    fn boundaries(
+        &mut self,
+        regions: &[Region],
+        entries: BTreeMap<Spanned<String>, Spanned<List<Spanned<String>>>>,
+    ) -> BTreeMap<RegionName, String> {
+        let mut boundaries = BTreeMap::new();
+        for (name, members) in entries {
+            if let Err(error) = check_label("boundary", &name) {
+                self.report.error(name.span, error.to_string());
+            }
+            if members.is_empty() {
+                self.report
+                    .error(members.span, format!("boundary `{}` has no regions", name.value))
+                    .expected("at least one");
+            }
+            for member in members.value {
+                let Some(region) = self.known_region(regions, &member) else { continue };
+                if let Some(other) = boundaries.insert(region, name.value.clone()) {
+                    let message = format!("region `{}` is already in boundary `{other}`", member.value);
+                    self.report.error(member.span, message).expected("each region at most once");
+                }
+            }
+        }
+        boundaries
+    }
+
     fn voters(&mut self, topology: &Topology, span: Span) {
         let voters = topology.voters();
         let count = voters.len();
@@ -263,12 +291,19 @@ impl<'a> Checks<'a> {
     }
 
     /// Warns about settings that are valid but probably unintended.
-    fn advice(&mut self, topology: &Topology) {
+    fn advice(&mut self, topology: &FullTopology) {
         for region in &topology.regions {
             let span = self.regions.get(&region.name).copied().unwrap_or_default();
             if topology.regions.len() > 1 && !topology.failover.contains_key(&region.name) {
                 let message =
                     format!("region `{}` has no failover targets: its traffic fails over by distance", region.name);
+                self.report.warning(span, message);
+            }
+            if !topology.boundaries.is_empty() && !topology.boundaries.contains_key(&region.name) {
+                let message = format!(
+                    "region `{}` is in no boundary: under `stayWithin: Boundary`, no call enters or leaves it",
+                    region.name
+                );
                 self.report.warning(span, message);
             }
             for zone in &region.zones {

@@ -1,7 +1,7 @@
 //! The released form of a [`FullTopology`]. Programs construct [`Topology`] with struct literals, so it cannot get new
 //! fields, and version 0.1.1 put its one into an [`Extension`].
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::Serialize;
@@ -43,11 +43,17 @@ impl Topology {
     }
 }
 
+impl From<Arc<Topology>> for FullTopology {
+    fn from(base: Arc<Topology>) -> Self {
+        Self::from_released(base, &Extension::default())
+    }
+}
+
 impl FullTopology {
-    /// Joins the released values.
+    /// Joins the released values. They have no boundaries, so `stayWithin: Boundary` keeps calls in their region.
     #[must_use]
     pub fn from_released(base: Arc<Topology>, extension: &Extension) -> Self {
-        Self { base, policy_writers: extension.policy_writers.clone() }
+        Self { base, policy_writers: extension.policy_writers.clone(), boundaries: BTreeMap::new() }
     }
 
     /// The field that 0.1.1 added.

@@ -35,6 +35,8 @@ pub(super) struct Spec {
     pub(super) links: List<LinkEntry>,
     #[serde(default)]
     pub(super) failover: BTreeMap<Spanned<String>, Spanned<List<FailoverEntry>>>,
+    #[serde(default)]
+    pub(super) boundaries: BTreeMap<Spanned<String>, Spanned<List<Spanned<String>>>>,
 }
 
 #[derive(Deserialize)]

@@ -12,7 +12,7 @@ use crate::document::{List, Spanned};
 use crate::duration::DurationText;
 use crate::feedback::Mode;
 use crate::names::{ClusterName, RegionName, check_label};
-use crate::policy::model::{TrafficPolicy, TrafficPolicySpec};
+use crate::policy::model::{StayWithin, TrafficPolicy, TrafficPolicySpec};
 use crate::policy::{
     Backoff, Capacity, Connection, Failback, LoadBalancer, LocalityPolicy, OutlierDetection, Preference, Retry,
     RetryOn, Strategy, TargetRef, Warmup, WeightedCluster,
@@ -32,6 +32,7 @@ pub(super) struct Spec {
     retry: Option<RetryEntry>,
     path_health: Option<Spanned<ModeEntry>>,
     capacity_estimate: Option<Spanned<ModeEntry>>,
+    stay_within: Option<StayWithin>,
     rollout: Option<Spanned<IgnoredAny>>,
 }
 
@@ -219,6 +220,7 @@ impl Checks<'_> {
             outlier_detection: spec.outlier_detection.map(|entry| self.outlier_detection(&entry)),
             path_health: spec.path_health.map(|mode| mode.value.0),
             capacity_estimate: spec.capacity_estimate.map(|mode| mode.value.0),
+            stay_within: spec.stay_within,
         };
         TrafficPolicy { namespace, name, spec }
     }

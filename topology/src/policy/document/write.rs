@@ -6,7 +6,7 @@ use serde::Serialize;
 use crate::duration::DurationText;
 use crate::feedback::Mode;
 use crate::names::{RegionName, ServiceId};
-use crate::policy::model::{GATES, Gate, PolicyObject, TrafficPolicy};
+use crate::policy::model::{GATES, Gate, PolicyObject, StayWithin, TrafficPolicy};
 use crate::policy::{
     self, Capacity, Drain, LocalityPolicy, Preference, Retry, RetryOn, Scope, TargetRef, WeightedCluster,
 };
@@ -57,6 +57,8 @@ struct TrafficSpec<'a> {
     path_health: Option<Mode>,
     #[serde(skip_serializing_if = "Option::is_none")]
     capacity_estimate: Option<Mode>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    stay_within: Option<StayWithin>,
 }
 
 #[derive(Serialize)]
@@ -279,6 +281,7 @@ impl<'a> TrafficSpec<'a> {
             retry: spec.retry.as_ref().map(RetrySpec::of),
             path_health: spec.path_health,
             capacity_estimate: spec.capacity_estimate,
+            stay_within: spec.stay_within,
         }
     }
 }
