@@ -129,6 +129,34 @@ fn damage_from_copying_is_named_with_its_fix() {
 }
 
 #[test]
+fn a_decimal_point_in_a_whole_number_is_named() {
+    check(
+        "name: Pinta\nmastCount: 70.0\n",
+        &[
+            "ship.yaml:2:12: `mastCount`: found the number 70.0; expected a whole number from 0 to 255, without a decimal \
+           point or exponent",
+        ],
+    );
+}
+
+#[test]
+fn a_comment_in_json_is_named() {
+    let error = |text: &str| read_one::<Ship>("a", text, Fields::Known).unwrap_err().to_string();
+    for (text, line) in [
+        ("// A ship\n{\n  \"name\": \"Pinta\",\n  \"mastCount\": 3\n}\n", 1),
+        ("{\n  // Its name\n  \"name\": \"Pinta\",\n  \"mastCount\": 3\n}\n", 2),
+        ("{\n  \"name\": \"Pinta #1\", // Its name\n  \"mastCount\": 3\n}\n", 2),
+        ("{\n  \"name\": \"Pinta\",\n  \"mastCount\": 3 // At least\n}\n", 3),
+        ("{\"name\": \"Pinta\", \"mastCount\": 3}\n// The end\n", 2),
+    ] {
+        assert!(error(text).contains(&format!("line {line} has a `//` comment")), "{text}{}", error(text));
+    }
+    for text in [r#"{"name": "a \" // b", "mastCount": -1}"#, "{name: http://a, mastCount: -1}", "mastCount: 3 // 4"] {
+        assert!(!error(text).contains("comment"), "{}", error(text));
+    }
+}
+
+#[test]
 fn nesting_is_read_up_to_the_stated_limit() {
     let block = |depth: usize| (0..depth).map(|level| format!("{}a:\n", " ".repeat(level))).collect::<String>();
     let flow = |depth: usize| format!("{}{}", "[".repeat(depth), "]".repeat(depth));

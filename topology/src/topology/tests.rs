@@ -481,3 +481,27 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn boundaries_are_checked_and_hashed() {
+    let with = |boundaries: &str| format!("  boundaries: {boundaries}\n  links:");
+    for (boundaries, error) in [
+        ("{us: []}", "20:20: boundary `us` has no regions; expected at least one"),
+        ("{us: [mars]}", "20:21: unknown region `mars`; expected `us-east` or `us-west`"),
+        (
+            "{a: [us-east], b: [us-east]}",
+            "20:34: region `us-east` is already in boundary `a`; expected each region at most once",
+        ),
+    ] {
+        check("  links:", &with(boundaries), &[error]);
+    }
+    let parse = |boundaries: &str| FullTopology::parse("t", &GOOD.replace("  links:", &with(boundaries)));
+    assert!(parse("{EU: [us-east]}").unwrap_err().to_string().contains("boundary"));
+    let warnings = parse("{us: [us-east]}").unwrap().1;
+    assert!(warnings.iter().any(|it| it.to_string().contains("region `us-west` is in no boundary")), "{warnings:?}");
+
+    let hash = |boundaries| parse(boundaries).unwrap().0.hash;
+    assert_eq!(hash("{}"), Topology::parse("t", GOOD).unwrap().0.content_hash());
+    assert_eq!(hash("{us: [us-east, us-west]}"), hash("{us: [us-west, us-east]}"));
+    assert_ne!(hash("{us: [us-east, us-west]}"), hash("{us: [us-east]}"));
+}

@@ -5,8 +5,8 @@ mod support;
 
 use portolan_topology::diagnostic::Diagnostics;
 use portolan_topology::document::{self, Fields};
-use portolan_topology::policy::{self, Extended, PolicyObject};
-use portolan_topology::topology::Topology;
+use portolan_topology::policy::model::{self, PolicyObject};
+use portolan_topology::topology::FullTopology;
 use serde_json::{Value, json};
 
 use self::support::{Schema, assert_section, path, read};
@@ -30,6 +30,7 @@ spec:
   links: [{between: [east, west], rtt: 60ms, cost: 2, symmetric: false}]
   failover:
     east: [{region: west, weight: 3}, {region: north, weight: 1}]
+  boundaries: {home: [east, west], abroad: [north]}
 ";
 
 const TRAFFIC_POLICY_SPECS: &str = "
@@ -45,6 +46,7 @@ capacity: {requestsPerSecond: 250}
 timeout: 2s
 pathHealth: Observe
 capacityEstimate: Off
+stayWithin: Boundary
 retry: {attempts: 3, 'on': [INTERNAL], perTryTimeout: 1s, budgetPercent: 10, backoff: {base: 30ms, max: 1s}}
 connection: {connectTimeout: 3s, maxRequests: 10, maxPendingRequests: 20}
 loadBalancer:
@@ -104,14 +106,13 @@ fn objects(kind: &str, namespace: Option<&str>, specs: &str) -> Vec<Value> {
     documents(specs).into_iter().map(object).collect()
 }
 
-fn parse_policy(text: &str) -> Result<Extended<Vec<PolicyObject>>, Diagnostics> {
-    policy::document::parse_extended("sample", text, None)
+fn parse_policy(text: &str) -> Result<Vec<PolicyObject>, Diagnostics> {
+    model::parse("sample", text, None)
 }
 
 #[test]
 fn the_topology_schema_matches_the_parser() {
-    let parse =
-        |text: &str| Topology::parse_extended("sample", text).map(|(topology, extension, _)| (topology, extension));
+    let parse = |text: &str| FullTopology::parse("sample", text).map(|(topology, _)| topology);
     Schema::at(&schema("topology"), "").assert_matches(&documents(TOPOLOGY), parse);
 }
 
@@ -134,7 +135,7 @@ fn the_policy_schema_accepts_written_objects_and_lists() {
     let mut list = json!({"apiVersion": "v1", "kind": "List", "items": items.concat()});
     assert!(schema.accepts(&list));
     let parsed = parse_policy(&list["items"][0].to_string()).unwrap();
-    assert!(schema.accepts(&parsed.extend(&parsed[0]).to_json()));
+    assert!(schema.accepts(&parsed[0].to_json()));
     list["items"][0]["spec"]["timout"] = json!("1s");
     assert!(!schema.accepts(&list));
 }

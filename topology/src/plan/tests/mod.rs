@@ -10,5 +10,6 @@ mod scenarios;
 mod solver_properties;
 mod speed;
 mod spill;
+mod stay_within;
 mod target_properties;
 mod world;

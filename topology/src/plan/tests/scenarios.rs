@@ -1,6 +1,6 @@
 //! The plans for the situations in the shipped scenarios, each computed by hand.
 
-use super::world::{World, cluster, failover, find, ladder, locality};
+use super::world::{World, ZONE, cluster, failover, find, ladder, locality};
 use crate::plan::{Carries, Omitted, OmittedBecause, Reason, Route, Tier};
 use crate::policy::{Preference, WeightedCluster};
 use crate::view::Liveness;
@@ -388,4 +388,13 @@ fn nothing_known_is_an_empty_plan() {
     let mut world = World::new();
     world.view.localities.clear();
     assert!(world.plan().priorities.is_empty());
+}
+
+#[test]
+fn cluster_local_demand_counts_in_a_cluster_without_a_weight() {
+    let mut world = World::new();
+    world.policy.locality.cluster_weights = Some(vec![WeightedCluster { cluster: cluster("us-west-a"), weight: 1 }]);
+    let demand = std::collections::BTreeMap::from([(locality(ZONE), 5.0)]);
+    let loads = world.solution().with_cluster_local(&demand).loads();
+    assert_eq!(loads.iter().find(|load| load.locality == locality(ZONE)).unwrap().requests_per_second, 5.0);
 }

@@ -237,7 +237,8 @@ fn wrong_policies() {
     check(
         &policy("  timout: 2s"),
         &["6:3: unknown field `timout`; expected `targetRefs`, `locality`, `capacity`, `loadBalancer`, `connection`, \
-         `outlierDetection`, `timeout`, `retry`, `pathHealth`, `capacityEstimate` or `rollout`; did you mean `timeout`?"],
+         `outlierDetection`, `timeout`, `retry`, `pathHealth`, `capacityEstimate`, `stayWithin` or `rollout`; \
+         did you mean `timeout`?"],
     );
     check(
         &policy("  timeout: 0s"),
@@ -692,4 +693,26 @@ fn every_field_that_the_first_release_lacks_declares_its_peer_feature() {
     };
     assert_eq!(gated("  timeout: 1s"), []);
     assert_eq!(gated("  capacityEstimate: Off"), [("policy-feedback-fields", vec!["capacityEstimate"])]);
+    assert_eq!(gated("  stayWithin: Region"), [("stay-within", vec!["stayWithin"])]);
+}
+
+#[test]
+fn stay_within_is_stored_only_if_set_and_never_dropped() {
+    let text = policy("  stayWithin: Boundary");
+    let objects = model::parse("p", &text, None).unwrap();
+    assert_eq!(model::parse("p", &objects[0].to_yaml(), None).unwrap(), objects);
+    assert_eq!(
+        serde_json::from_str::<Vec<model::PolicyObject>>(&serde_json::to_string(&objects).unwrap()).unwrap(),
+        objects
+    );
+    assert!(parse_extended("p", &text, None).unwrap_err().to_string().contains("cannot read `spec.stayWithin`"));
+
+    let plain = model::parse("p", &policy("  timeout: 1s"), None).unwrap().remove(0);
+    assert_eq!(serde_json::to_string(&plain).unwrap(), serde_json::to_string(&plain.released()).unwrap());
+    check(
+        &policy("  stayWithin: region"),
+        &[
+            "6:15: `stayWithin`: unknown value `region`; expected `Cluster`, `Region` or `Boundary`; did you mean `Region`?",
+        ],
+    );
 }

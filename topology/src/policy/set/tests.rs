@@ -114,3 +114,22 @@ fn a_record_of_a_newer_peer_reads_with_unknown_fields() {
     stored["object"]["spec"]["retry"]["budgetPercent"] = 20.into();
     assert_eq!(serde_json::from_value::<PolicySet>(record).unwrap(), set);
 }
+
+#[test]
+fn the_strictest_stay_within_of_any_level_applies() {
+    use model::StayWithin::{Boundary, Cluster, Region};
+    let set = set(&[
+        policy("all", "{kind: Namespace, name: shop}", "stayWithin: Boundary"),
+        policy("cart", "{kind: Service, name: cart}", "stayWithin: Region"),
+        policy("loose", "{kind: Service, name: cart, sectionName: http}", "stayWithin: Boundary"),
+        policy("tight", "{kind: Service, name: cart, sectionName: admin}", "stayWithin: Cluster"),
+        policy("stock", "{kind: Service, name: stock}", "locality: {}"),
+    ]
+    .concat());
+    let of = |service: &str, port| set.effective(&service.parse().unwrap(), port, Timestamp::UNIX_EPOCH).stay_within;
+    assert_eq!(
+        [None, Some("http"), Some("admin")].map(|port| of("cart.shop", port)),
+        [Region, Region, Cluster].map(Some)
+    );
+    assert_eq!([of("stock.shop", None), of("cart.other", None)], [Some(Boundary), None]);
+}
