@@ -1,10 +1,11 @@
 //! What one other cluster may use of this replica, over all of its connections. Replicas of this cluster are not limited.
 
 use std::collections::BTreeMap;
+use std::future::ready;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use futures::StreamExt;
+use futures::{StreamExt, TryStreamExt};
 use http_body_util::{BodyExt, BodyStream, StreamBody};
 use parking_lot::Mutex;
 use portolan_topology::names::ClusterName;
@@ -137,7 +138,10 @@ impl Call {
     /// A request body that fails at the first message that exceeds the budget.
     pub(crate) fn request(&self, body: Body) -> Body {
         let meter = self.0.clone();
-        Body::new(StreamBody::new(BodyStream::new(body).map(move |frame| {
+        // A caller may end its request with an empty frame. A stream cannot mark its last frame, so a relay would send it
+        // as an ordinary one, and h2 closes a connection after 100 of those.
+        let frames = BodyStream::new(body).try_filter(|frame| ready(frame.data_ref().is_none_or(|it| !it.is_empty())));
+        Body::new(StreamBody::new(frames.map(move |frame| {
             let frame = frame?;
             frame.data_ref().map_or(Ok(()), |data| meter.lock().read(data))?;
             Ok::<_, Status>(frame)

@@ -10,7 +10,7 @@ use super::*;
 use crate::disk::MemoryDisk;
 use crate::lists::resource::TYPE_URL;
 use crate::net::Listener;
-use crate::nodes::Nodes;
+use crate::nodes::{Election, Nodes};
 use crate::peers::budget::{Budget, GOSSIP_FRAME};
 use crate::proto::policy_group_client::PolicyGroupClient;
 use crate::{Config, Federation, PeerPort};
@@ -26,6 +26,11 @@ struct Plane {
 
 impl Plane {
     async fn start() -> Self {
+        Self::start_with(PeerPort::At(SocketAddr::from(([127, 0, 0, 1], 0))), Nodes::alone()).await
+    }
+
+    /// Starts the replica `0`.
+    async fn start_with(port: PeerPort, nodes: Nodes) -> Self {
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
         let (certificates, silent) = (tempfile::tempdir().unwrap(), TokioNet.listen(any).await.unwrap());
         let mut known = topology(&["a", "b", "c"]);
@@ -34,17 +39,7 @@ impl Plane {
         }
         certs::dev(certificates.path(), &known, &[], now()).unwrap();
         let topology = watch::Sender::new(Arc::new(known));
-        let config = Config {
-            cluster: name("a"),
-            node: NodeName::new("0").unwrap(),
-            topology: topology.subscribe(),
-            credentials: Arc::new(Credentials::from_files(&certs::files_of(certificates.path(), &name("a"))).unwrap()),
-            port: PeerPort::At(any),
-            nodes: Nodes::alone(),
-        };
-        let (net, disk) = (Arc::new(TokioNet), Arc::new(MemoryDisk::default()));
-        let federation = crate::start(config, net, disk, StdRng::seed_from_u64(1)).await.unwrap();
-        federation.caught_up().await;
+        let federation = replica("0", topology.subscribe(), certificates.path(), port, nodes).await;
         Self { federation, topology, certificates, _silent: silent }
     }
 
@@ -56,6 +51,21 @@ impl Plane {
     fn over_budget(&self) -> bool {
         self.federation.refusals().labeled_counts().iter().any(|(label, _)| *label == "budget")
     }
+}
+
+async fn replica(
+    node: &str,
+    topology: watch::Receiver<Arc<Topology>>,
+    certificates: &std::path::Path,
+    port: PeerPort,
+    nodes: Nodes,
+) -> Federation {
+    let credentials = Arc::new(Credentials::from_files(&certs::files_of(certificates, &name("a"))).unwrap());
+    let config = Config { cluster: name("a"), node: NodeName::new(node).unwrap(), topology, credentials, port, nodes };
+    let (net, disk) = (Arc::new(TokioNet), Arc::new(MemoryDisk::default()));
+    let federation = crate::start(config, net, disk, StdRng::seed_from_u64(1)).await.unwrap();
+    federation.caught_up().await;
+    federation
 }
 
 /// A Raft request that any member may send, as it is and as another replica relays it.
@@ -105,6 +115,25 @@ async fn a_removed_cluster_is_refused_on_its_open_connection_and_through_a_relay
         assert_eq!((refusal.code(), refusal.message()), (Code::PermissionDenied, wanted));
     }
     introduce(&b, None).await.unwrap();
+}
+
+#[tokio::test]
+async fn relayed_calls_do_not_break_the_connection_between_replicas() {
+    let any = SocketAddr::from(([127, 0, 0, 1], 0));
+    let [first, second] = [TokioNet.listen(any).await.unwrap(), TokioNet.listen(any).await.unwrap()];
+    let all = [("0", &first), ("1", &second)]
+        .map(|(node, port)| (NodeName::new(node).unwrap(), port.local_addr().unwrap().to_string()));
+    let nodes = |election| Nodes { all: all.to_vec(), election: watch::channel(election).1 };
+    let mut plane = Plane::start_with(PeerPort::Open(first), nodes(Election::Us { until: None })).await;
+    let follows = nodes(Election::Another(Some(all[0].0.clone())));
+    let follower = replica("1", plane.topology.subscribe(), plane.certificates.path(), PeerPort::Open(second), follows);
+    let _member = std::mem::replace(&mut plane.federation, Box::pin(follower).await);
+    let channel = plane.connect("b").await;
+    let connected = async { while introduce(&channel, None).await.is_err() {} };
+    tokio::time::timeout(Duration::from_secs(60), connected).await.unwrap();
+    for call in 0..300 {
+        assert_eq!(introduce(&channel, None).await.map_err(|status| status.to_string()), Ok(()), "call {call}");
+    }
 }
 
 #[tokio::test]
