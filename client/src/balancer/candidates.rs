@@ -300,23 +300,23 @@ impl Shuffled {
 mod tests {
     use proptest::prelude::*;
 
-    use super::super::cell::{Cells, Chunks, Seat};
+    use super::super::cell::{Allocation, Cells, Chunks};
     use super::*;
     use crate::balancer::Rng;
 
     struct Locality {
         slots: Slots,
-        seats: Vec<Seat>,
+        allocations: Vec<Allocation>,
         rng: Rng,
     }
 
     impl Locality {
         fn new(weights: &[u32], seed: u64) -> Self {
             let cells = Cells::default();
-            let seats: Vec<_> = weights.iter().map(|_| cells.seat()).collect();
-            seats.iter().for_each(|seat| seat.cell().admit(Admission::OPEN));
-            let endpoints = seats.iter().map(Seat::number).zip(weights.iter().copied());
-            Self { slots: Slots::new(&cells.chunks(), endpoints).unwrap(), seats, rng: Rng::new(seed) }
+            let allocations: Vec<_> = weights.iter().map(|_| cells.allocate()).collect();
+            allocations.iter().for_each(|allocation| allocation.cell().admit(Admission::OPEN));
+            let endpoints = allocations.iter().map(Allocation::number).zip(weights.iter().copied());
+            Self { slots: Slots::new(&cells.chunks(), endpoints).unwrap(), allocations, rng: Rng::new(seed) }
         }
 
         fn candidates(&self) -> Candidates<'_, ()> {
@@ -325,7 +325,7 @@ mod tests {
 
         /// Returns each endpoint's share of `draws` draws.
         fn shares(&self, draws: u32, draw: impl Fn(&Candidates<'_, ()>) -> usize) -> Vec<f64> {
-            let mut seen = vec![0u32; self.seats.len()];
+            let mut seen = vec![0u32; self.allocations.len()];
             (0..draws).for_each(|_| seen[draw(&self.candidates())] += 1);
             seen.into_iter().map(|n| f64::from(n) / f64::from(draws)).collect()
         }
@@ -364,10 +364,10 @@ mod tests {
     #[test]
     fn one_at_a_time_is_passed_over_while_it_is_busy() {
         let locality = Locality::new(&[1, 1, 1], 1);
-        locality.seats[0].cell().admit(Admission::ONE_AT_A_TIME);
+        locality.allocations[0].cell().admit(Admission::ONE_AT_A_TIME);
         let drawn = |l: &Locality| l.shares(3000, |candidates| candidates.two_choices(|_| 0.0).at)[0];
         assert!(drawn(&locality) > 0.2);
-        locality.seats[0].cell().add(1);
+        locality.allocations[0].cell().add(1);
         assert_eq!(drawn(&locality), 0.0);
         assert!(locality.shares(1000, |candidates| candidates.draw_other(1))[0] == 0.0);
     }
@@ -375,9 +375,9 @@ mod tests {
     #[test]
     fn one_that_has_not_answered_yet_is_tried_as_often_as_it_is_drawn_however_busy_the_others_are() {
         let locality = Locality::new(&[1; 40], 1);
-        locality.seats[1..].iter().for_each(|seat| seat.cell().add(3));
+        locality.allocations[1..].iter().for_each(|allocation| allocation.cell().add(3));
         let share = |admission| {
-            locality.seats[0].cell().admit(admission);
+            locality.allocations[0].cell().admit(admission);
             locality.shares(20_000, |candidates| candidates.least_loaded().at)[0]
         };
         let (probing, open) = (share(Admission::probing(0.2)), share(Admission::OPEN));
@@ -385,8 +385,8 @@ mod tests {
         assert!(open > 0.2, "the least busy of sixteen: {open}");
         // In a small locality, all endpoints are compared.
         let few = Locality::new(&[1; 4], 1);
-        few.seats[0].cell().admit(Admission::probing(0.2));
-        few.seats[1..].iter().for_each(|seat| seat.cell().add(3));
+        few.allocations[0].cell().admit(Admission::probing(0.2));
+        few.allocations[1..].iter().for_each(|allocation| allocation.cell().add(3));
         let share = few.shares(20_000, |candidates| candidates.least_loaded().at)[0];
         assert!((0.05..0.08).contains(&share), "{share}");
     }
@@ -394,21 +394,21 @@ mod tests {
     #[test]
     fn one_that_has_not_answered_yet_is_tried_beside_what_is_open_there_unless_that_is_more_than_elsewhere() {
         let locality = Locality::new(&[1; 4], 1);
-        locality.seats.iter().for_each(|seat| seat.cell().add(3));
-        locality.seats[0].cell().admit(Admission::beside(0.2));
+        locality.allocations.iter().for_each(|allocation| allocation.cell().add(3));
+        locality.allocations[0].cell().admit(Admission::beside(0.2));
         let share = || locality.shares(20_000, |candidates| candidates.least_loaded().at)[0];
         let tried = share();
         assert!((0.05..0.08).contains(&tried), "{tried}");
-        locality.seats[0].cell().add(1);
+        locality.allocations[0].cell().add(1);
         assert_eq!(share(), 0.0);
     }
 
     #[test]
     fn who_is_closed_takes_nothing_unless_all_are() {
         let locality = Locality::new(&[1; 40], 1);
-        locality.seats[1..].iter().for_each(|seat| seat.cell().admit(Admission::CLOSED));
+        locality.allocations[1..].iter().for_each(|allocation| allocation.cell().admit(Admission::CLOSED));
         assert_eq!(locality.shares(500, |candidates| candidates.two_choices(|_| 9.0).at)[0], 1.0);
-        locality.seats[0].cell().admit(Admission::CLOSED);
+        locality.allocations[0].cell().admit(Admission::CLOSED);
         assert!(locality.candidates().draw() < 40);
     }
 
@@ -420,8 +420,8 @@ mod tests {
         ) {
             let weights: Vec<_> = endpoints.iter().map(|(weight, _)| *weight).collect();
             let locality = Locality::new(&weights, seed);
-            for (seat, (_, factor)) in locality.seats.iter().zip(&endpoints) {
-                seat.cell().admit(Admission::fraction(*factor));
+            for (allocation, (_, factor)) in locality.allocations.iter().zip(&endpoints) {
+                allocation.cell().admit(Admission::fraction(*factor));
             }
             // If most of the weight is open, draws that give up after sixteen rejections are too rare to matter.
             let open: f64 = endpoints.iter().map(|(w, f)| f64::from(*w) * f).sum::<f64>()

@@ -182,7 +182,7 @@ pub(super) fn cell(chunks: &[Arc<Chunk>], number: u32) -> &Cell {
 pub(super) struct Cells {
     chunks: ArcSwap<Chunks>,
     free: Mutex<Free>,
-    /// Takes the cell numbers of dropped seats. Sending is lock-free, because the end of a request may drop a seat.
+    /// Takes the cell numbers of dropped allocations. Sending is lock-free, because the end of a request may drop one.
     given_up: Arc<Sender<u32>>,
 }
 
@@ -204,7 +204,7 @@ impl Default for Cells {
 
 impl Cells {
     /// Allocates a cell for an endpoint. The cell starts closed.
-    pub(super) fn seat(&self) -> Seat {
+    pub(super) fn allocate(&self) -> Allocation {
         let mut free = self.free.lock().unwrap_or_else(PoisonError::into_inner);
         let Free { numbers, given_up } = &mut *free;
         numbers.extend(given_up.try_iter());
@@ -217,11 +217,11 @@ impl Cells {
             first
         });
         let chunk = Arc::clone(&self.chunks.load()[number as usize / CHUNK]);
-        let seat = Seat { chunk, number, given_up: Arc::clone(&self.given_up) };
-        seat.cell().admit(Admission::CLOSED);
-        seat.cell().recovered();
-        seat.cell().slow(1.0);
-        seat
+        let allocation = Allocation { chunk, number, given_up: Arc::clone(&self.given_up) };
+        allocation.cell().admit(Admission::CLOSED);
+        allocation.cell().recovered();
+        allocation.cell().slow(1.0);
+        allocation
     }
 
     /// Returns the chunks that currently exist.
@@ -238,13 +238,13 @@ impl Cells {
 /// An endpoint's ownership of its cell. Every request counted in a cell keeps the endpoint alive, so the count of a
 /// released cell is 0, or about to be. It is therefore never reset.
 #[derive(Debug)]
-pub(super) struct Seat {
+pub(super) struct Allocation {
     chunk: Arc<Chunk>,
     number: u32,
     given_up: Arc<Sender<u32>>,
 }
 
-impl Seat {
+impl Allocation {
     pub(super) fn number(&self) -> u32 {
         self.number
     }
@@ -255,7 +255,7 @@ impl Seat {
     }
 }
 
-impl Drop for Seat {
+impl Drop for Allocation {
     fn drop(&mut self) {
         // If the balancer is gone, the cell need not be reused.
         let _ = self.given_up.send(self.number);
@@ -269,18 +269,23 @@ mod tests {
     #[test]
     fn cells_are_used_again_and_found_by_number() {
         let cells = Cells::default();
-        let mut seats: Vec<_> = (0..600).map(|_| cells.seat()).collect();
+        let mut allocations: Vec<_> = (0..600).map(|_| cells.allocate()).collect();
         let chunks = cells.chunks();
         assert_eq!(chunks.len(), 3);
-        for (i, seat) in seats.iter().enumerate() {
-            seat.cell().add(i as i32);
+        for (i, allocation) in allocations.iter().enumerate() {
+            allocation.cell().add(i as i32);
         }
-        assert!(seats.iter().enumerate().all(|(i, seat)| cell(&chunks, seat.number()).in_flight() == i as u32));
-        let gone = seats.swap_remove(17);
+        assert!(
+            allocations
+                .iter()
+                .enumerate()
+                .all(|(i, allocation)| cell(&chunks, allocation.number()).in_flight() == i as u32)
+        );
+        let gone = allocations.swap_remove(17);
         gone.cell().admit(Admission::OPEN);
         let number = gone.number();
         drop(gone);
-        let next = cells.seat();
+        let next = cells.allocate();
         assert_eq!((next.number(), next.cell().admission()), (number, Admission::CLOSED));
     }
 
@@ -308,8 +313,8 @@ mod tests {
     #[test]
     fn a_part_of_what_is_drawn_stays_and_a_quarter_of_that_after_each_failure_in_a_row() {
         let cells = Cells::default();
-        let seat = cells.seat();
-        let cell = seat.cell();
+        let allocation = cells.allocate();
+        let cell = allocation.cell();
         assert_eq!(kept(cell), 0);
         cell.admit(Admission::OPEN);
         assert_eq!((kept(cell), cell.is_open()), (1000, true));

@@ -34,12 +34,12 @@ impl Chosen {
     }
 
     /// Creates the strategy's state for an endpoint. The default strategy has none.
-    pub(super) fn seat(&self, address: SocketAddr) -> Option<Arc<dyn Seated>> {
-        self.0.as_ref().map(|strategy| strategy.seat(address))
+    pub(super) fn endpoint_state(&self, address: SocketAddr) -> Option<Arc<dyn AnyState>> {
+        self.0.as_ref().map(|strategy| strategy.endpoint_state(address))
     }
 
-    /// Builds the chooser for a locality. Each member's state must come from this strategy's `seat`.
-    pub(super) fn chooser(&self, members: &[Member<Option<Arc<dyn Seated>>>]) -> Chooser {
+    /// Builds the chooser for a locality. Each member's state must come from this strategy's `endpoint_state`.
+    pub(super) fn chooser(&self, members: &[Member<Option<Arc<dyn AnyState>>>]) -> Chooser {
         match &self.0 {
             None => Chooser::LeastRequest,
             Some(strategy) => Chooser::Other(strategy.chooser(members)),
@@ -73,8 +73,8 @@ impl Chooser {
 }
 
 trait AnyStrategy: fmt::Debug + Send + Sync {
-    fn seat(&self, address: SocketAddr) -> Arc<dyn Seated>;
-    fn chooser(&self, members: &[Member<Option<Arc<dyn Seated>>>]) -> Arc<dyn AnyChooser>;
+    fn endpoint_state(&self, address: SocketAddr) -> Arc<dyn AnyState>;
+    fn chooser(&self, members: &[Member<Option<Arc<dyn AnyState>>>]) -> Arc<dyn AnyChooser>;
     fn affinity(&self, request: &RequestInfo<'_>) -> Option<u64>;
 }
 
@@ -83,22 +83,22 @@ pub(super) trait AnyChooser: fmt::Debug + Send + Sync {
 }
 
 /// A strategy together with its state for one endpoint. A request's guard reports progress to it.
-pub(super) trait Seated: Any + Send + Sync {
+pub(super) trait AnyState: Any + Send + Sync {
     fn started(&self, request: &RequestInfo<'_>);
     fn answered(&self, after: Duration, cost: Cost);
     fn ended(&self, end: &End<'_>);
 }
 
-impl fmt::Debug for dyn Seated {
+impl fmt::Debug for dyn AnyState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Seated")
+        f.write_str("AnyState")
     }
 }
 
 #[derive(Debug)]
 struct Erased<S>(Arc<S>);
 
-struct Seat<S: Strategy> {
+struct TypedState<S: Strategy> {
     strategy: Arc<S>,
     node: S::Node,
 }
@@ -110,16 +110,16 @@ struct Typed<S: Strategy> {
 }
 
 impl<S: Strategy> AnyStrategy for Erased<S> {
-    fn seat(&self, address: SocketAddr) -> Arc<dyn Seated> {
-        Arc::new(Seat { strategy: Arc::clone(&self.0), node: self.0.node(address) })
+    fn endpoint_state(&self, address: SocketAddr) -> Arc<dyn AnyState> {
+        Arc::new(TypedState { strategy: Arc::clone(&self.0), node: self.0.node(address) })
     }
 
-    fn chooser(&self, members: &[Member<Option<Arc<dyn Seated>>>]) -> Arc<dyn AnyChooser> {
+    fn chooser(&self, members: &[Member<Option<Arc<dyn AnyState>>>]) -> Arc<dyn AnyChooser> {
         let strategy = Arc::clone(&self.0);
-        let node = |member: &Member<Option<Arc<dyn Seated>>>| {
-            let seat = member.node.as_deref().and_then(|seat| (seat as &dyn Any).downcast_ref::<Seat<S>>());
+        let node = |member: &Member<Option<Arc<dyn AnyState>>>| {
+            let state = member.node.as_deref().and_then(|state| (state as &dyn Any).downcast_ref::<TypedState<S>>());
             // State from another strategy cannot occur here. A fresh node is a safe fallback that only lacks history.
-            seat.map_or_else(|| strategy.node(member.address), |seat| seat.node.clone())
+            state.map_or_else(|| strategy.node(member.address), |state| state.node.clone())
         };
         let typed = |member: &Member<_>| Member { address: member.address, weight: member.weight, node: node(member) };
         let members: Vec<Member<S::Node>> = members.iter().map(typed).collect();
@@ -149,7 +149,7 @@ impl<S: Strategy> fmt::Debug for Typed<S> {
     }
 }
 
-impl<S: Strategy> Seated for Seat<S> {
+impl<S: Strategy> AnyState for TypedState<S> {
     fn started(&self, request: &RequestInfo<'_>) {
         self.strategy.started(&self.node, request);
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 
 use super::Outcome;
-use super::cell::Seat;
+use super::cell::Allocation;
 use super::health::{Interval, Vitals};
 use super::latency::{Latency, Peers};
 use super::stripe::OpenRequests;
@@ -25,7 +25,7 @@ const WARMTH: &str = "warmth";
 #[derive(Debug)]
 #[repr(C, align(64))]
 pub struct Endpoint<T> {
-    pub(super) seat: Seat,
+    pub(super) allocation: Allocation,
     address: SocketAddr,
     pub(super) open_requests: Arc<OpenRequests>,
     pub(super) place: ArcSwap<Place>,
@@ -51,12 +51,12 @@ impl<T> Endpoint<T> {
     pub(super) fn new(
         address: SocketAddr,
         place: Arc<Place>,
-        (seat, open_requests): (Seat, Arc<OpenRequests>),
+        (allocation, open_requests): (Allocation, Arc<OpenRequests>),
         transport: T,
     ) -> Self {
         let place = ArcSwap::new(place);
         let (succeeded, failed, vitals, latency) = Default::default();
-        Self { address, seat, open_requests, place, succeeded, failed, vitals, latency, transport }
+        Self { address, allocation, open_requests, place, succeeded, failed, vitals, latency, transport }
     }
 
     /// Returns the endpoint's address.
@@ -76,12 +76,12 @@ impl<T> Endpoint<T> {
 
     /// Returns the number of requests that this balancer has in flight to the endpoint.
     pub fn in_flight(&self) -> u32 {
-        self.seat.cell().in_flight() + self.open_requests.pending_of(self.seat.number())
+        self.allocation.cell().in_flight() + self.open_requests.pending_of(self.allocation.number())
     }
 
     /// Returns the endpoint's recent latency relative to its fastest peers, as measured by this balancer. At least 1.
     pub fn slowness(&self) -> f32 {
-        self.seat.cell().slowness()
+        self.allocation.cell().slowness()
     }
 
     /// Returns the numbers of successful and failed requests. Only requests with a reported outcome count.
@@ -95,7 +95,7 @@ impl<T> Endpoint<T> {
             Outcome::Success => {
                 self.succeeded.fetch_add(1, Relaxed);
                 self.vitals.success(latency);
-                self.seat.cell().recovered();
+                self.allocation.cell().recovered();
                 if let Some(latency) = latency {
                     self.change_latency(|it| it.answered(latency));
                 }
@@ -103,7 +103,7 @@ impl<T> Endpoint<T> {
             Outcome::Failure => {
                 self.failed.fetch_add(1, Relaxed);
                 self.vitals.failure();
-                self.seat.cell().failed();
+                self.allocation.cell().failed();
                 self.change_latency(|it| it.failed(latency));
             }
             Outcome::Cancelled => {}
@@ -128,14 +128,14 @@ impl<T> Endpoint<T> {
     /// Ends a one-second interval, whose request outcomes are in `interval`.
     pub(super) fn settle(&self, interval: &Interval, peers: &Peers) {
         if interval.succeeded + interval.failed == 0 {
-            self.seat.cell().rested();
+            self.allocation.cell().rested();
         }
         self.change_latency(|it| it.settle(interval.latency, peers));
     }
 
     /// Resets the endpoint's failure and latency statistics.
     pub(super) fn forget(&self, typical: Option<f32>) {
-        self.seat.cell().recovered();
+        self.allocation.cell().recovered();
         self.vitals.forget();
         self.change_latency(|it| it.forget(typical));
     }
@@ -143,7 +143,7 @@ impl<T> Endpoint<T> {
     /// Updates the latency estimate and publishes the resulting slowness to the cell, where picks read it.
     fn change_latency(&self, change: impl FnOnce(&Latency)) {
         change(&self.latency);
-        self.seat.cell().slow(self.latency.slowness());
+        self.allocation.cell().slow(self.latency.slowness());
     }
 }
 

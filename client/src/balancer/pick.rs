@@ -6,7 +6,7 @@ use std::time::Duration;
 use arc_swap::Guard;
 
 use super::cell::Cell;
-use super::chosen::Seated;
+use super::chosen::AnyState;
 use super::snapshot::{Drawn, Snapshot};
 use super::stripe::OpenRequests;
 use super::{Cost, End, Endpoint, Outcome, RequestInfo};
@@ -37,7 +37,7 @@ enum From<T> {
 
 #[derive(Debug)]
 struct Tracked {
-    seated: Arc<dyn Seated>,
+    strategy_state: Arc<dyn AnyState>,
     cost: Cost,
     answered: bool,
 }
@@ -51,9 +51,9 @@ impl<T> Pick<T> {
         stripe: usize,
         request: &RequestInfo<'_>,
     ) -> Self {
-        let tracked = snapshot.seated(drawn).map(|seated| {
-            seated.started(request);
-            Tracked { seated: Arc::clone(seated), cost: request.cost, answered: false }
+        let tracked = snapshot.strategy_state(drawn).map(|strategy_state| {
+            strategy_state.started(request);
+            Tracked { strategy_state: Arc::clone(strategy_state), cost: request.cost, answered: false }
         });
         Self { from: From::Snapshot(snapshot), drawn, stripe, first: None, tracked }
     }
@@ -86,7 +86,7 @@ impl<T> Pick<T> {
         if let From::Snapshot(snapshot) = &self.from {
             let endpoint = Arc::clone(snapshot.endpoint(self.drawn));
             if endpoint.open_requests.take_pending(self.stripe, self.drawn.cell) {
-                endpoint.seat.cell().add(1);
+                endpoint.allocation.cell().add(1);
             }
             self.from = From::Held(endpoint);
         }
@@ -110,7 +110,7 @@ impl<T> Pick<T> {
         self.first.get_or_insert(after);
         if let Some(tracked) = self.tracked.as_mut().filter(|tracked| !tracked.answered) {
             tracked.answered = true;
-            tracked.seated.answered(after, tracked.cost);
+            tracked.strategy_state.answered(after, tracked.cost);
         }
     }
 
@@ -122,8 +122,8 @@ impl<T> Pick<T> {
     }
 
     fn notify_strategy(&mut self, outcome: Outcome, latency: Option<Duration>, report: Option<&OrcaReport>) {
-        if let Some(Tracked { seated, cost, answered }) = self.tracked.take() {
-            seated.ended(&End { outcome, latency, report, cost, answered });
+        if let Some(Tracked { strategy_state, cost, answered }) = self.tracked.take() {
+            strategy_state.ended(&End { outcome, latency, report, cost, answered });
         }
     }
 
@@ -138,7 +138,7 @@ impl<T> Pick<T> {
     fn cell(&self) -> &Cell {
         match &self.from {
             From::Snapshot(snapshot) => snapshot.cell(self.drawn),
-            From::Held(endpoint) => endpoint.seat.cell(),
+            From::Held(endpoint) => endpoint.allocation.cell(),
         }
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::candidates::Draws;
 use super::cell::{Cell, Chunks};
-use super::chosen::{Chooser, Chosen, Seated};
+use super::chosen::{AnyState, Chooser, Chosen};
 use super::slots::Slots;
 use super::stripe::OpenRequests;
 use super::{Endpoint, Member, PickError, RequestInfo, Rng};
@@ -49,7 +49,7 @@ pub(super) struct Locality<T> {
     /// In the slots' order.
     endpoints: Arc<[Arc<Endpoint<T>>]>,
     /// The strategy's state for each endpoint; empty if it has none.
-    seats: Arc<[Arc<dyn Seated>]>,
+    strategy_states: Arc<[Arc<dyn AnyState>]>,
 }
 
 // Deriving `Clone` would require `T: Clone`.
@@ -59,7 +59,7 @@ impl<T> Clone for Locality<T> {
             slots: self.slots.clone(),
             chooser: self.chooser.clone(),
             endpoints: Arc::clone(&self.endpoints),
-            seats: Arc::clone(&self.seats),
+            strategy_states: Arc::clone(&self.strategy_states),
         }
     }
 }
@@ -69,20 +69,23 @@ pub(super) struct Laid<T> {
     pub(super) endpoint: Arc<Endpoint<T>>,
     /// At least 1.
     pub(super) weight: u32,
-    pub(super) seated: Option<Arc<dyn Seated>>,
+    pub(super) strategy_state: Option<Arc<dyn AnyState>>,
 }
 
 impl<T> Locality<T> {
     /// `None` without endpoints.
     pub(super) fn new(chosen: &Chosen, chunks: &Chunks, laid: Vec<Laid<T>>) -> Option<Self> {
-        let cells = laid.iter().map(|it| (it.endpoint.seat.number(), it.weight));
+        let cells = laid.iter().map(|it| (it.endpoint.allocation.number(), it.weight));
         let slots = Slots::new(chunks, cells)?;
-        let member =
-            |it: &Laid<T>| Member { address: it.endpoint.address(), weight: it.weight, node: it.seated.clone() };
+        let member = |it: &Laid<T>| Member {
+            address: it.endpoint.address(),
+            weight: it.weight,
+            node: it.strategy_state.clone(),
+        };
         let members: Vec<_> = laid.iter().map(member).collect();
         let chooser = chosen.chooser(&members);
-        let seats = members.into_iter().filter_map(|member| member.node).collect();
-        Some(Self { slots, chooser, endpoints: laid.into_iter().map(|it| it.endpoint).collect(), seats })
+        let strategy_states = members.into_iter().filter_map(|member| member.node).collect();
+        Some(Self { slots, chooser, endpoints: laid.into_iter().map(|it| it.endpoint).collect(), strategy_states })
     }
 }
 
@@ -199,7 +202,7 @@ impl<T> Snapshot<T> {
             over: over as u32,
             // Read from the endpoint rather than the slots, so that the endpoint is fetched before the atomic update
             // that counts the request, which waits for all earlier loads, instead of after it.
-            cell: locality.endpoints[at].seat.number(),
+            cell: locality.endpoints[at].allocation.number(),
             priority: *priority,
         }
     }
@@ -221,7 +224,7 @@ impl<T> Snapshot<T> {
         }
         // The random draws found no untried endpoint, so scan for one in priority order.
         let fresh = (0..).zip(&self.routes).find_map(|(route, Route { locality, .. })| {
-            let admits = |it: &Endpoint<T>| it.seat.cell().admission().admits(it.seat.cell().in_flight());
+            let admits = |it: &Endpoint<T>| it.allocation.cell().admission().admits(it.allocation.cell().in_flight());
             let first = locality.chooser.choose(&locality.slots, draws, &other).at;
             let mut all = (first..locality.endpoints.len()).chain(0..first);
             let at = all.find(|at| !tried(&locality.endpoints[*at]) && admits(&locality.endpoints[*at]))?;
@@ -248,11 +251,11 @@ impl<T> Snapshot<T> {
 
     /// Returns the strategy's state for the drawn endpoint, which is notified of the request's progress.
     #[inline]
-    pub(super) fn seated(&self, drawn: Drawn) -> Option<&Arc<dyn Seated>> {
+    pub(super) fn strategy_state(&self, drawn: Drawn) -> Option<&Arc<dyn AnyState>> {
         let locality = &self.routes[drawn.route as usize].locality;
         match locality.chooser {
             Chooser::LeastRequest => None,
-            Chooser::Other(_) => locality.seats.get(drawn.at as usize),
+            Chooser::Other(_) => locality.strategy_states.get(drawn.at as usize),
         }
     }
 }

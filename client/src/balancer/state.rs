@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::cell::{Admission, Cells};
-use super::chosen::{Chosen, Seated};
+use super::chosen::{AnyState, Chosen};
 use super::explain::{EndpointState, LocalityShare, because};
 use super::health;
 use super::latency::Peers;
@@ -69,7 +69,7 @@ pub(super) struct State<T> {
 struct Entry<T> {
     endpoint: Arc<Endpoint<T>>,
     /// The strategy's per-endpoint state, if it has any.
-    seated: Option<Arc<dyn Seated>>,
+    strategy_state: Option<Arc<dyn AnyState>>,
     status: Status,
     /// Whether the endpoint has been down since it was last ready, regardless of its current status.
     lost: bool,
@@ -107,7 +107,7 @@ impl<T> Entry<T> {
             (Status::Ready, set) if self.healthy && !self.health.is_ejected() => set,
             _ => Admission::CLOSED,
         };
-        self.endpoint.seat.cell().admit(admission);
+        self.endpoint.allocation.cell().admit(admission);
     }
 }
 
@@ -144,7 +144,7 @@ impl<T: Default> State<T> {
         if !self.chosen.is(&chosen) {
             self.chosen = chosen;
             for (address, entry) in &mut self.entries {
-                entry.seated = self.chosen.seat(*address);
+                entry.strategy_state = self.chosen.endpoint_state(*address);
             }
         }
     }
@@ -195,17 +195,17 @@ impl<T: Default> State<T> {
             }
         }
         // Requests that picked a removed endpoint from an older snapshot continue, but it gets no new ones.
-        before.values().for_each(|gone| gone.endpoint.seat.cell().admit(Admission::CLOSED));
+        before.values().for_each(|gone| gone.endpoint.allocation.cell().admit(Admission::CLOSED));
         self.assignment = Some(assignment);
         self.forget_published();
     }
 
     fn newcomer(&self, address: SocketAddr, place: &Arc<Place>, health: health::HealthStatus) -> Entry<T> {
-        let counts = (self.cells.seat(), Arc::clone(&self.open_requests));
+        let counts = (self.cells.allocate(), Arc::clone(&self.open_requests));
         let endpoint = Endpoint::new(address, Arc::clone(place), counts, T::default());
         Entry {
             endpoint: Arc::new(endpoint),
-            seated: self.chosen.seat(address),
+            strategy_state: self.chosen.endpoint_state(address),
             status: Status::Idle,
             lost: false,
             admission: Admission::OPEN,
@@ -225,7 +225,7 @@ impl<T> State<T> {
 
     pub(super) fn clear(&mut self, why: PickError) {
         (self.assignment, self.nothing) = (None, why);
-        self.entries.values().for_each(|gone| gone.endpoint.seat.cell().admit(Admission::CLOSED));
+        self.entries.values().for_each(|gone| gone.endpoint.allocation.cell().admit(Admission::CLOSED));
         self.entries.clear();
         self.localities.clear();
         self.forget_published();
@@ -548,8 +548,8 @@ impl<T> State<T> {
                 entry.laid = before.usable;
                 locality.change(before, entry.availability());
                 if entry.laid {
-                    let (endpoint, seated) = (Arc::clone(&entry.endpoint), entry.seated.clone());
-                    usable.push(Laid { endpoint, weight: assigned.weight.max(1), seated });
+                    let (endpoint, strategy_state) = (Arc::clone(&entry.endpoint), entry.strategy_state.clone());
+                    usable.push(Laid { endpoint, weight: assigned.weight.max(1), strategy_state });
                 }
             }
             locality.layout = Locality::new(&self.chosen, &self.cells.chunks(), usable);

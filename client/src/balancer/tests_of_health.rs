@@ -325,7 +325,7 @@ async fn a_server_that_reports_how_warm_it_is_gets_as_much() {
             }
         }
     };
-    let got = || third().seat.cell().admission().factor();
+    let got = || third().allocation.cell().admission().factor();
     answer(&reporting(0.8));
     idle(&balancer, 7).await;
     assert!((got() - 0.8).abs() < 1e-3, "{}: nothing else was heard since", got());
