@@ -150,7 +150,9 @@ async fn a_name_that_means_nothing_is_not_watched() {
 #[tokio::test]
 async fn routes_move_the_routes_of_their_service_for_the_own_clusters_clients_and_nothing_else() {
     let case = Case::new();
-    case.catalog.publish("web.shop", &served(&["10.0.0.1:80"]));
+    for service in ["web.shop", "a.shop"] {
+        case.catalog.publish(service, &served(&["10.0.0.1:80"]));
+    }
     let route = "apiVersion: gateway.networking.k8s.io/v1
 kind: GRPCRoute
 metadata: {name: r, namespace: shop}

@@ -10,6 +10,7 @@ use super::harness::Plane;
 use crate::resources::Kind;
 
 const WEB: &str = "web.shop:8080";
+const BACKEND: &str = "a.shop:8080@checkout.shop:8080";
 
 /// All calls of `checkout.shop` go to a Service.
 fn leads_to(plane: &Plane, backend: &str) {
@@ -39,12 +40,11 @@ async fn a_client_follows_the_routes_of_its_service_and_no_others() {
     other.take(Kind::Rds, &[WEB]).await;
     leads_to(&plane, "a");
     let routed = ads.take(Kind::Rds, &[SHOP]).await;
-    assert!(text(&routed).contains("a.shop.svc.cluster.local:8080"), "{}", text(&routed));
+    assert!(text(&routed).contains(BACKEND), "{}", text(&routed));
     // The cluster and endpoints that the route names can be subscribed to.
     for kind in [Kind::Cds, Kind::Eds] {
-        let name = "a.shop.svc.cluster.local:8080";
-        ads.subscribe(kind, &[name]).await;
-        assert_eq!(ads.take(kind, &[name]).await.resources.len(), 1);
+        ads.subscribe(kind, &[BACKEND]).await;
+        assert_eq!(ads.take(kind, &[BACKEND]).await.resources.len(), 1);
     }
     leads_to(&plane, "gone");
     let refused = ads.take(Kind::Rds, &[SHOP]).await;
@@ -60,11 +60,13 @@ async fn a_client_follows_the_routes_of_its_service_and_no_others() {
 #[tokio::test(start_paused = true)]
 async fn routes_are_withheld_until_it_is_known_which_services_have_them() {
     let plane = Plane::start();
-    plane.catalog.publish("checkout.shop", &served(&["10.0.0.1:80"]));
+    for service in ["checkout.shop", "a.shop"] {
+        plane.catalog.publish(service, &served(&["10.0.0.1:80"]));
+    }
     plane.server.services().withhold_routes();
     let mut ads = plane.open().await;
     ads.subscribe(Kind::Rds, &[SHOP]).await;
     ads.silent().await;
     leads_to(&plane, "a");
-    assert!(text(&ads.take(Kind::Rds, &[SHOP]).await).contains("a.shop.svc.cluster.local:8080"));
+    assert!(text(&ads.take(Kind::Rds, &[SHOP]).await).contains(BACKEND));
 }

@@ -1,8 +1,10 @@
 //! Which subscriptions show that calls have no endpoint.
 
+use std::sync::Arc;
+
 use envoy_types::pb::envoy::config::core::v3::Node;
 use portolan_core::catalog::served::Served;
-use portolan_core::fixtures::served;
+use portolan_core::fixtures::{served, service};
 use portolan_kube::fixtures::{GATEWAY, planned};
 
 use super::SHOP;
@@ -27,7 +29,7 @@ async fn until_unserved(plane: &Plane, name: &str, cause: Cause) {
 fn plane() -> Plane {
     let plane = Plane::start();
     plane.catalog.publish("checkout.shop", &served(&[]));
-    plane.catalog.publish("idle.shop", &served(&[]));
+    plane.catalog.publish("idle.shop", &Served::Present(Arc::new(service(Vec::new(), []))));
     plane.catalog.publish("stable.shop", &served(&["10.0.0.1:80"]));
     plane
 }
@@ -77,8 +79,9 @@ async fn a_name_is_unserved_while_it_has_a_subscriber_and_is_known_to_have_no_en
 #[tokio::test(start_paused = true)]
 async fn a_routed_name_is_unserved_only_through_backends_with_weight() {
     // grpc-java is routed away from a backend without endpoints, and so does not subscribe to it.
+    let canary = "idle.shop:8080@checkout.shop:8080+stable.shop:8080";
     for (agent, names) in
-        [("gRPC Go", &[(Kind::Rds, SHOP), (Kind::Eds, CANARY)][..]), ("gRPC Java", &[(Kind::Rds, SHOP)])]
+        [("gRPC Go", &[(Kind::Rds, SHOP), (Kind::Eds, canary)][..]), ("gRPC Java", &[(Kind::Rds, SHOP)])]
     {
         let plane = plane();
         let route = |canary, weight| {
@@ -89,7 +92,7 @@ async fn a_routed_name_is_unserved_only_through_backends_with_weight() {
         let _client = client(&plane, Node { user_agent_name: agent.to_owned(), ..node("", "a") }, names).await;
         assert_eq!(unserved(&plane), [], "{agent}");
         route("idle", 1);
-        until_unserved(&plane, SHOP, Cause::IdleBackend(CANARY.parse().unwrap())).await;
+        until_unserved(&plane, SHOP, Cause::IdleBackend("idle.shop:8080".parse().unwrap())).await;
         route("gone", 0);
         until("it is served", || unserved(&plane).is_empty()).await;
         route("gone", 1);
