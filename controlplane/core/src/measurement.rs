@@ -51,9 +51,8 @@ impl Subject {
         format!("{}/{:x}", self.scope, xxh3_64(services.join(" ").as_bytes()))
     }
 
-    /// An unknown service may be any.
-    pub fn covers(&self, service: Option<&ServiceId>) -> bool {
-        self.services.as_ref().zip(service).is_none_or(|(all, service)| all.contains(service))
+    pub fn covers(&self, service: &ServiceId) -> bool {
+        self.services.as_ref().is_none_or(|all| all.contains(service))
     }
 }
 

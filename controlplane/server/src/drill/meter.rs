@@ -34,7 +34,7 @@ impl Calls {
 pub(super) struct Meter {
     pub(super) drill: u64,
     /// The drilled services; `None` for all.
-    services: Option<Vec<ServiceId>>,
+    pub(super) services: Option<Vec<ServiceId>>,
     baseline: BTreeMap<ServiceId, Calls>,
     sequence: u64,
 }

@@ -59,7 +59,8 @@ async fn run(cluster: ClusterName, federation: Arc<Federation>, loads: Arc<LoadS
         let set = policy.borrow_and_update().clone();
         if let Some((stored, spec)) = running(&set, Timestamp::now()).filter(|(_, spec)| spec.end_time.is_some()) {
             let meter = current.take().map(|(meter, _)| meter).filter(|meter| meter.drill == stored.created);
-            let meter = meter.unwrap_or_else(|| Meter::new(stored.created, spec.services.clone(), &loads.snapshot()));
+            let baseline = || loads.snapshot_as(spec.services.as_deref().unwrap_or_default());
+            let meter = meter.unwrap_or_else(|| Meter::new(stored.created, spec.services.clone(), &baseline()));
             current = Instant::now().checked_add(spec.restore_over.saturating_add(LINGER)).map(|until| (meter, until));
         }
         let Some((meter, _)) = current.as_mut().filter(|(_, until)| Instant::now() < *until) else {
@@ -69,7 +70,8 @@ async fn run(cluster: ClusterName, federation: Arc<Federation>, loads: Arc<LoadS
             changed(&mut policy).await;
             continue;
         };
-        let all = summaries.exchange([(TOPIC.to_owned(), meter.summarize(&loads.snapshot()))].into());
+        let snapshot = loads.snapshot_as(meter.services.as_deref().unwrap_or_default());
+        let all = summaries.exchange([(TOPIC.to_owned(), meter.summarize(&snapshot))].into());
         latest.lock().extend(all.into_iter().map(|((_, cluster), summary)| (cluster, summary)));
         sleep(INTERVAL).await;
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, VecDeque};
 
-use portolan_xds::lrs::feed::Batch;
+use portolan_xds::lrs::feed::Outcomes;
 use portolan_xds::resources::name::ResourceName;
 
 /// The recent calls are those of the fewest seconds, within these bounds, that hold [`RECENT_CALLS`].
@@ -36,9 +36,8 @@ pub(crate) struct Rise {
 }
 
 impl Errors {
-    pub(super) fn record(&mut self, name: ResourceName, batch: &Batch) {
-        let samples = batch.samples.iter().flat_map(|(_, samples)| samples);
-        let calls = Calls::sum(samples.map(|it| Calls { succeeded: it.succeeded as f64, failed: it.failed as f64 }));
+    pub(super) fn record(&mut self, name: ResourceName, Outcomes { succeeded, failed }: Outcomes) {
+        let calls = Calls { succeeded: succeeded as f64, failed: failed as f64 };
         if calls.total() > 0.0 {
             let history = self.0.entry(name).or_default();
             history.current = Calls::sum([history.current, calls]);
@@ -140,8 +139,6 @@ impl Calls {
 
 #[cfg(test)]
 mod tests {
-    use portolan_core::fixtures::place;
-    use portolan_topology::estimate::Sample;
     use rand::rngs::StdRng;
     use rand::{RngExt as _, SeedableRng as _};
 
@@ -149,11 +146,8 @@ mod tests {
 
     /// Reports `calls` and `failed` in each of `seconds`, and returns in how many of them there was a rise.
     fn run(errors: &mut Errors, seconds: u32, calls: u64, failed: u64) -> usize {
-        let mut sample = Sample::default();
-        (sample.succeeded, sample.failed) = (calls - failed, failed);
-        let batch = Batch { silent: false, samples: vec![(place("a"), vec![sample])] };
         let second = |_: &u32| {
-            errors.record("checkout.shop:8080".parse().unwrap(), &batch);
+            errors.record("checkout.shop:8080".parse().unwrap(), Outcomes { succeeded: calls - failed, failed });
             !errors.step().is_empty()
         };
         (0..seconds).filter(second).count()

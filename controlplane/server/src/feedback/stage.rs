@@ -181,13 +181,14 @@ impl Stage {
         self.follow_replicas(now);
         self.follow_resets(now);
         self.follow_catalog(now);
-        let own = self.feed.take();
-        for (query, batch) in &own {
-            if let Some(key) = self.port_key(query).filter(|key| self.ports.contains_key(key)) {
-                self.errors.lock().record(key.name(), batch);
+        for (query, outcomes) in self.feed.take_outcomes() {
+            // A canary has no estimator.
+            let exists = |key: &PortKey| self.ports.contains_key(key) || self.inputs.catalog.port_of(&query).is_some();
+            if let Some(key) = self.port_key(&query).filter(exists) {
+                self.errors.lock().record(key.name(), outcomes);
             }
         }
-        let batches = self.replicas.route(own, now);
+        let batches = self.replicas.route(self.feed.take(), now);
         self.report_successes(&batches);
         for (query, batch) in self.replicas.take_unheard().into_iter().chain(batches) {
             if let Some(port) = self.port_key(&query).and_then(|key| self.ports.get_mut(&key)) {

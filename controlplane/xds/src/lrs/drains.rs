@@ -78,6 +78,14 @@ fn target(name: &str) -> Option<Target> {
     Target::resolve(name, "cluster.local", None).ok()
 }
 
+/// Whether the calls to `target` are among those of `subject`. An unknown name may mean any service, and a canary's calls may be served by the stable backend.
+fn covers(subject: &Subject, target: Option<&Target>) -> bool {
+    target.is_none_or(|Target { name, routed, .. }| {
+        let routed = routed.iter().flat_map(|it| it.stable.iter().chain([&it.dialed]));
+        routed.map(|it| &it.service).chain([&name.service]).any(|service| subject.covers(service))
+    })
+}
+
 impl DrainMeter {
     pub fn new(subscribers: Arc<Subscribers>) -> Self {
         Self { subscribers, streams: Mutex::default(), tallies: Mutex::default() }
@@ -137,7 +145,7 @@ impl Tally {
             found.open.add(format!("{client} in {cluster} has calls open to {name}"));
         }
         for (client, names) in silent {
-            if names.iter().any(|name| self.subject.covers(target(name).as_ref().map(|it| &it.name.service))) {
+            if names.iter().any(|name| covers(&self.subject, target(name).as_ref())) {
                 found.unmeasured.add(format!("{} in {cluster} sends no load reports", short(client)));
             }
         }
@@ -159,8 +167,8 @@ impl MeteredStream {
             return;
         }
         for (name, destination, issued, open) in reports {
-            let service = target(name).map(|it| it.name.service);
-            for tally in self.meter.tallies.lock().values_mut().filter(|it| it.subject.covers(service.as_ref())) {
+            let target = target(name);
+            for tally in self.meter.tallies.lock().values_mut().filter(|it| covers(&it.subject, target.as_ref())) {
                 tally.calls[0] += issued as f64;
                 if !tally.subject.scope.contains(&destination) {
                     continue;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use envoy_types::pb::envoy::config::core::v3::Node;
 use portolan_core::catalog::served::{NameScope, PortRef, Query};
 use portolan_topology::estimate::{ClientKind, Sample, Trust};
-use portolan_topology::names::{ClusterName, Locality, ServiceId};
+use portolan_topology::names::{ClusterName, Locality, ServiceId, ServicePort};
 use portolan_topology::topology::Topology;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -52,6 +52,13 @@ impl Batch {
     }
 }
 
+/// The finished calls to one name.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Outcomes {
+    pub succeeded: u64,
+    pub failed: u64,
+}
+
 /// The reports by destination, without those of single endpoints.
 fn localities(calls: &Calls) -> impl Iterator<Item = (&Locality, &Report)> {
     calls.reports.iter().filter(|(key, _)| key.endpoint.is_none()).map(|(key, report)| (&key.upstream, report))
@@ -84,6 +91,7 @@ pub struct Feed {
 #[derive(Debug, Default)]
 pub(super) struct Input {
     batches: HashMap<Query, Batch>,
+    outcomes: HashMap<Query, Outcomes>,
     waiting: usize,
     waiting_by_identity: HashMap<u64, usize>,
     /// The sum of each open stream's newest rate.
@@ -118,6 +126,12 @@ impl Feed {
         input.waiting = 0;
         input.waiting_by_identity.clear();
         input.batches.drain().collect()
+    }
+
+    /// Removes and returns the calls that have finished since the last call. A routed call counts for its backend and for
+    /// the dialed name, because a new canary has no past to be compared with.
+    pub fn take_outcomes(&self) -> HashMap<Query, Outcomes> {
+        std::mem::take(&mut self.store.state.lock().input.outcomes)
     }
 
     /// First attempts per second of this cluster's clients, according to the newest report of each.
@@ -232,7 +246,20 @@ impl Caller {
             if calls.reports.is_empty() || input.waiting >= MAX_WAITING || *own >= MAX_WAITING_OF_ONE {
                 continue;
             }
-            let batch = input.batches.entry(calls.name.query(source.clone())).or_default();
+            let query = calls.name.query(source.clone());
+            let dialed = calls.dialed.clone().map(|ServicePort { service, port }| Query {
+                service,
+                port: PortRef::Number(port),
+                ..query.clone()
+            });
+            for name in dialed.filter(|dialed| *dialed != query).into_iter().chain([query.clone()]) {
+                let sum = input.outcomes.entry(name).or_default();
+                for (_, report) in localities(calls) {
+                    sum.succeeded = sum.succeeded.saturating_add(report.succeeded);
+                    sum.failed = sum.failed.saturating_add(report.failed);
+                }
+            }
+            let batch = input.batches.entry(query).or_default();
             for (destination, report) in localities(calls) {
                 let mut sample = Sample::default();
                 (sample.caller, sample.kind, sample.interval) = (self.number, self.kind, calls.interval);

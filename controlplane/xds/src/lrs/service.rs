@@ -28,8 +28,8 @@ use super::drains::{DrainMeter, MeteredStream};
 use super::feed::{Feed, UTILIZATION};
 use super::identity::Identity;
 use super::known::Known;
-use super::store::{Calls, INTERVAL, LoadKey, LoadStore, MetricSum, Report, Reporter};
-use crate::resources::name::ResourceName;
+use super::store::{Calls, INTERVAL, LoadKey, LoadStore, MetricSum, Report, Reporter, SeriesKey};
+use crate::resources::name::{ResourceName, split_route};
 use crate::xds_common::Settings;
 use crate::xds_common::budget::Account;
 use crate::xds_common::counters::Counters;
@@ -140,6 +140,7 @@ impl LoadReports {
                 stats.upstream_locality_stats.iter().for_each(|_| self.store.drop_one());
                 continue;
             };
+            let dialed = split_route(&stats.cluster_name).map(|(_, routed)| routed.dialed);
             let dropped = stats.total_dropped_requests;
             let Some(interval) = interval(stats).filter(|interval| is_possible(dropped, *interval)) else {
                 self.store.count_invalid();
@@ -155,7 +156,9 @@ impl LoadReports {
                     LoadKey { service: name.service.clone(), source: source.clone(), upstream, endpoint: None }
                 });
                 // An existing series stays valid, so a service that disappears briefly keeps its demand.
-                let Some(key) = key.filter(|key| self.store.has(key) || known(&key.service)) else {
+                let key = key.map(|key| (key, dialed.as_ref().map(|it| it.service.clone())));
+                let is_known = |(key, dialed): &SeriesKey| dialed.iter().chain([&key.service]).all(&**known);
+                let Some((key, _)) = key.filter(|key| self.store.has(key) || is_known(key)) else {
                     self.store.drop_one();
                     continue;
                 };
@@ -169,7 +172,7 @@ impl LoadReports {
                 reports.push((key, report));
             }
             if !reports.is_empty() || (dropped > 0 && known(&name.service)) {
-                valid.push(Calls { name, interval, dropped, reports });
+                valid.push(Calls { name, dialed, interval, dropped, reports });
             }
         }
         valid

@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use portolan_topology::names::{ClusterName, Locality, ServiceId};
+use portolan_topology::names::{ClusterName, Locality, ServiceId, ServicePort};
 use portolan_topology::topology::Topology;
 use tokio::time::Instant;
 
@@ -53,6 +53,9 @@ pub struct LoadKey {
     /// The endpoint, for clients that report per endpoint (Envoy). `None` for the locality's total.
     pub endpoint: Option<SocketAddr>,
 }
+
+/// The key of a series, and the service that clients dialed if its route sent the calls there.
+pub(super) type SeriesKey = (LoadKey, Option<ServiceId>);
 
 /// A server load metric (ORCA), summed over the requests whose responses carried it.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
@@ -91,6 +94,8 @@ pub struct Report {
 #[derive(Debug)]
 pub(super) struct Calls {
     pub(super) name: ResourceName,
+    /// Set for the backend of a route.
+    pub(super) dialed: Option<ServicePort>,
     pub(super) interval: Duration,
     /// Calls that the client dropped without sending them.
     pub(super) dropped: u64,
@@ -119,6 +124,15 @@ impl Load {
     #[must_use]
     pub fn hangs(&self) -> bool {
         self.in_progress > 0 && self.succeeded == 0 && self.failed == 0
+    }
+
+    /// Adds the requests of `other`, without its server metrics.
+    fn add_requests(&mut self, other: &Self) {
+        self.issued_per_second += other.issued_per_second;
+        self.wanted_per_second += other.wanted_per_second;
+        self.succeeded = self.succeeded.saturating_add(other.succeeded);
+        self.failed = self.failed.saturating_add(other.failed);
+        self.in_progress = self.in_progress.saturating_add(other.in_progress);
     }
 }
 
@@ -152,12 +166,7 @@ impl LoadSnapshot {
 fn by_cluster<'a>(loads: impl Iterator<Item = (&'a LoadKey, impl Borrow<Load>)>) -> BTreeMap<ClusterName, Load> {
     let mut clusters: BTreeMap<_, Load> = BTreeMap::new();
     for (key, load) in loads {
-        let (sum, load): (_, &Load) = (clusters.entry(&key.upstream.cluster).or_default(), load.borrow());
-        sum.issued_per_second += load.issued_per_second;
-        sum.wanted_per_second += load.wanted_per_second;
-        sum.succeeded = sum.succeeded.saturating_add(load.succeeded);
-        sum.failed = sum.failed.saturating_add(load.failed);
-        sum.in_progress = sum.in_progress.saturating_add(load.in_progress);
+        clusters.entry(&key.upstream.cluster).or_default().add_requests(load.borrow());
     }
     clusters.into_iter().map(|(cluster, sum)| (cluster.clone(), sum)).collect()
 }
@@ -179,7 +188,7 @@ impl std::panic::UnwindSafe for LoadStore {}
 
 #[derive(Debug, Default)]
 pub(super) struct State {
-    series: BTreeMap<LoadKey, Series>,
+    series: BTreeMap<SeriesKey, Series>,
     /// The limits on series do not apply to this, so that a full store does not stop path health.
     pub(super) input: Input,
 }
@@ -226,17 +235,35 @@ impl LoadStore {
     /// Everything reported within the last window.
     #[must_use]
     pub fn snapshot(&self) -> LoadSnapshot {
-        let (state, now) = self.current();
-        let all = state.series.iter().map(|(key, series)| (key.clone(), series.load(now)));
-        let (loads, endpoints) = all.partition(|(key, _)| key.endpoint.is_none());
-        LoadSnapshot { loads, endpoints }
+        self.snapshot_as(&[])
+    }
+
+    /// Like [`LoadStore::snapshot`], but calls that the routes of `services` send to a backend count as the dialed service's.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn snapshot_as(&self, services: &[ServiceId]) -> LoadSnapshot {
+        self.sum(|(key, dialed)| Some(dialed.as_ref().filter(|it| services.contains(it)).unwrap_or(&key.service)))
+    }
+
+    /// Sums the series by the service that `name` gives them, and leaves out those without one.
+    fn sum(&self, name: impl Fn(&SeriesKey) -> Option<&ServiceId>) -> LoadSnapshot {
+        let ((state, now), mut snapshot) = (self.current(), LoadSnapshot::default());
+        for (key, series) in &state.series {
+            let Some(service) = name(key).cloned() else { continue };
+            let (key, load) = (LoadKey { service, ..key.0.clone() }, series.load(now));
+            let loads = if key.endpoint.is_none() { &mut snapshot.loads } else { &mut snapshot.endpoints };
+            let sum = loads.entry(key).or_default();
+            sum.add_requests(&load);
+            load.metrics.into_iter().for_each(|(name, metric)| sum.metrics.entry(name).or_default().add(metric));
+        }
+        snapshot
     }
 
     /// [`LoadSnapshot::by_cluster`] without copying every series.
     pub(super) fn by_cluster(&self) -> BTreeMap<ClusterName, Load> {
         let (state, now) = self.current();
-        let localities = state.series.iter().filter(|(key, _)| key.endpoint.is_none());
-        by_cluster(localities.map(|(key, series)| (key, series.requests(now))))
+        let localities = state.series.iter().filter(|((key, _), _)| key.endpoint.is_none());
+        by_cluster(localities.map(|((key, _), series)| (key, series.requests(now))))
     }
 
     /// The state without its expired series, and the current second.
@@ -247,15 +274,11 @@ impl LoadStore {
         (state, now)
     }
 
-    /// The part of [`LoadStore::snapshot`] that belongs to `service`. Reports wait for the lock, and it sums no others.
+    /// The calls to `service`, including those that its routes send elsewhere. Reports wait for the lock, and it sums no others.
     #[must_use]
     #[doc(hidden)]
     pub fn snapshot_of(&self, service: &ServiceId) -> LoadSnapshot {
-        let (state, now) = self.current();
-        let own = state.series.iter().filter(|(key, _)| key.service == *service);
-        let own = own.map(|(key, series)| (key.clone(), series.load(now)));
-        let (loads, endpoints) = own.partition(|(key, _)| key.endpoint.is_none());
-        LoadSnapshot { loads, endpoints }
+        self.sum(|(key, dialed)| dialed.iter().chain([&key.service]).find(|it| *it == service))
     }
 
     /// The number of per-key reports that were stored.
@@ -296,7 +319,7 @@ impl LoadStore {
     }
 
     /// Whether there is a series of `key`.
-    pub(super) fn has(&self, key: &LoadKey) -> bool {
+    pub(super) fn has(&self, key: &SeriesKey) -> bool {
         self.state.lock().series.contains_key(key)
     }
 
@@ -312,7 +335,7 @@ impl LoadStore {
 pub struct Reporter {
     store: Arc<LoadStore>,
     /// The open requests in the client's last report.
-    in_progress: BTreeMap<LoadKey, u64>,
+    in_progress: BTreeMap<SeriesKey, u64>,
     /// Cloned into each series that this client created, so the strong count is the number of those series plus one.
     begun: Arc<()>,
     /// The first second that this client's reports cover, since it was last idle for a window.
@@ -329,7 +352,9 @@ impl Reporter {
     /// listed count as finished, because clients omit entries that are all zero.
     pub fn report(&mut self, reports: impl IntoIterator<Item = (LoadKey, Report, Duration)>) {
         // The caller's iterator may read the store, so it must not run under the lock.
-        let (store, reports) = (self.store.clone(), Vec::from_iter(reports));
+        let reports =
+            Vec::from_iter(reports.into_iter().map(|(key, report, interval)| ((key, None), report, interval)));
+        let store = self.store.clone();
         self.record(&mut store.state.lock(), reports);
     }
 
@@ -344,15 +369,16 @@ impl Reporter {
             caller.report(&mut state.input, source, counted);
         }
         if let Some(request) = request {
-            let reports = request.into_iter().flat_map(|Calls { reports, interval, .. }| {
-                reports.into_iter().map(move |(key, report)| (key, report, interval))
+            let reports = request.into_iter().flat_map(|Calls { reports, interval, dialed, .. }| {
+                let dialed = dialed.map(|it| it.service);
+                reports.into_iter().map(move |(key, report)| ((key, dialed.clone()), report, interval))
             });
             self.record(state, reports);
         }
     }
 
     /// Adds `reports` to their series, and replaces this client's counts of open requests.
-    fn record(&mut self, state: &mut State, reports: impl IntoIterator<Item = (LoadKey, Report, Duration)>) {
+    fn record(&mut self, state: &mut State, reports: impl IntoIterator<Item = (SeriesKey, Report, Duration)>) {
         let (store, now) = (&self.store, self.store.now());
         for (key, open) in std::mem::take(&mut self.in_progress) {
             if let Some(series) = state.series.get_mut(&key) {
@@ -365,10 +391,11 @@ impl Reporter {
             }
             let covered = interval.as_secs_f64().round() as u64;
             self.since = self.since.min(now - covered.clamp(1, WINDOW.as_secs()));
-            if key.endpoint.is_none() {
-                store.traffic.add(&key.source, &key.upstream, report.succeeded, report.failed);
+            let LoadKey { source, upstream, endpoint, .. } = &key.0;
+            if endpoint.is_none() {
+                store.traffic.add(source, upstream, report.succeeded, report.failed);
             }
-            let part = if key.endpoint.is_some() { ENDPOINTS_PART } else { 1 };
+            let part = if endpoint.is_some() { ENDPOINTS_PART } else { 1 };
             let is_full = state.series.len() >= MAX_SERIES / part || Arc::strong_count(&self.begun) > MAX_BY_ONE / part;
             let series = match state.series.entry(key.clone()) {
                 Entry::Occupied(known) => known.into_mut(),

@@ -82,7 +82,7 @@ pub(super) fn with_route(name: String, routed: Option<&Routed>) -> String {
 }
 
 /// The inverse of [`with_route`]. `None` if `name` has no valid route.
-pub(super) fn split_route(name: &str) -> Option<(&str, Routed)> {
+pub(crate) fn split_route(name: &str) -> Option<(&str, Routed)> {
     let port = |text: &str| {
         let (service, port) = text.split_once(':')?;
         let PortRef::Number(port) = parse_port(port).ok()? else { return None };
