@@ -77,6 +77,12 @@ pub struct Measurement {
 }
 
 impl Measurement {
+    /// Why the scope may have calls although none is counted.
+    pub fn doubts(&self) -> Option<String> {
+        let provisional = || self.provisional.then(|| "the measurement has just begun".to_owned());
+        Findings::message(&[&self.open, &self.unmeasured]).or_else(provisional)
+    }
+
     pub fn merge(&mut self, other: Self) {
         self.provisional |= other.provisional;
         self.total += other.total;

@@ -7,6 +7,7 @@ use axum::extract::{Path, Query, State};
 use axum::routing::{get, put};
 use axum::{Json, Router};
 use jiff::Timestamp;
+use portolan_core::measurement::Subject;
 use portolan_core::policy::Refusal;
 use portolan_core::policy::drain::drill::running;
 use serde::Deserialize;
@@ -15,7 +16,7 @@ use serde_json::{Value, json};
 
 use super::Admin;
 use super::policy::Author;
-use crate::drill::model::Status;
+use crate::drill::model::{ClusterLoad, Status};
 
 pub(super) fn router(admin: Arc<Admin>) -> Router {
     Router::new()
@@ -32,10 +33,12 @@ struct StartOptions {
 
 async fn status(State(admin): State<Arc<Admin>>) -> Json<Status> {
     let (set, topology) = (admin.policy.raft().applied().borrow().clone(), admin.topology.borrow().clone());
-    Json(Status {
-        id: running(&set, Timestamp::now()).map(|(stored, _)| stored.created),
-        clusters: topology.clusters().map(|cluster| admin.drill_loads.of(&cluster.name)).collect(),
-    })
+    let (drill, measurements) = (running(&set, Timestamp::now()), admin.policy.measurements.borrow().clone());
+    let clusters = topology.clusters().map(|cluster| {
+        let measured = drill.and_then(|(_, spec)| measurements.get(&(Subject::of(spec).key(), cluster.name.clone())));
+        ClusterLoad { unconfirmed: measured.and_then(|(_, it)| it.doubts()), ..admin.drill_loads.of(&cluster.name) }
+    });
+    Json(Status { id: drill.map(|(stored, _)| stored.created), clusters: clusters.collect() })
 }
 
 async fn start(

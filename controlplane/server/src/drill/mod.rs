@@ -47,7 +47,7 @@ impl DrillLoads {
     pub(crate) fn of(&self, cluster: &ClusterName) -> ClusterLoad {
         let (at, load) = self.latest.lock().get(cluster).cloned().unzip();
         let age_ms = at.map(|at| u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX));
-        ClusterLoad { cluster: cluster.clone(), age_ms, load }
+        ClusterLoad { cluster: cluster.clone(), age_ms, load, unconfirmed: None }
     }
 }
 

@@ -25,6 +25,9 @@ pub struct ClusterLoad {
     /// The time since `load` arrived.
     pub age_ms: Option<u64>,
     pub load: Option<LoadSummary>,
+    /// Why its clients may have calls in the scope although they report no new ones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unconfirmed: Option<String>,
 }
 
 /// What the clients of some replicas reported in the last 10 seconds.

@@ -3,19 +3,20 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use envoy_types::pb::envoy::config::core::v3::Node;
 use parking_lot::Mutex;
 use portolan_core::catalog::served::NameScope;
-use portolan_core::measurement::{Measurement, Subject, WINDOW};
+use portolan_core::measurement::{MAX_AGE, Measurement, Subject, WINDOW};
 use portolan_topology::names::{ClusterName, Locality};
 use tokio::time::Instant;
 
 use crate::resources::target::Target;
 use crate::xds_common::subscribers::{ClientId, Subscribers};
 
-/// The most names per drain for which a caller is kept. Calls to further names still count.
+/// The most names per drain for which a caller is kept, and the most lost clients. Calls to further names still count.
 const MAX_NAMES: usize = 64;
 /// The bytes kept of a name that a client supplies.
 const MAX_TEXT: usize = 120;
@@ -30,7 +31,20 @@ pub struct DrainMeter {
     subscribers: Arc<Subscribers>,
     /// The number of each client's load report streams.
     streams: Mutex<BTreeMap<ClientId, usize>>,
+    /// By stream number. A client sends one more report after its last call, so these may still be calling.
+    overdue: Mutex<BTreeMap<u64, Overdue>>,
+    next_stream: AtomicU64,
     tallies: Mutex<BTreeMap<String, Tally>>,
+}
+
+/// A stream whose reports stopped while it had calls.
+#[derive(Debug)]
+struct Overdue {
+    client: ClientId,
+    node: Arc<str>,
+    destinations: BTreeSet<Locality>,
+    /// A lost connection times out, which does not end its client's calls.
+    ended: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -88,7 +102,8 @@ fn covers(subject: &Subject, target: Option<&Target>) -> bool {
 
 impl DrainMeter {
     pub fn new(subscribers: Arc<Subscribers>) -> Self {
-        Self { subscribers, streams: Mutex::default(), tallies: Mutex::default() }
+        let (streams, overdue, next_stream, tallies) = Default::default();
+        Self { subscribers, streams, overdue, next_stream, tallies }
     }
 
     /// The IDs of the clients that have a load report stream to this replica.
@@ -105,19 +120,40 @@ impl DrainMeter {
         reporters: &BTreeSet<u64>,
     ) -> BTreeMap<String, Measurement> {
         let silent = if subjects.is_empty() { Vec::new() } else { self.subscribers.except(reporters) };
-        let mut tallies = self.tallies.lock();
+        let (mut tallies, mut overdue) = (self.tallies.lock(), self.overdue.lock());
+        let is_drained = |it: &Overdue| subjects.values().any(|subject| it.called(subject));
+        let mut kept = 0..MAX_NAMES;
+        overdue.retain(|_, it| {
+            // `reporters` may be older than the end of the stream.
+            it.ended.is_none_or(|at| at.elapsed() < MAX_AGE)
+                || (!reporters.contains(&it.client.0) && is_drained(it) && kept.next().is_some())
+        });
         tallies.retain(|key, _| subjects.contains_key(key));
         for (key, subject) in subjects {
             let (sequence, calls, earlier, calling, open) = Default::default();
             tallies.entry(key).or_insert(Tally { subject, sequence, calls, earlier, calling, open });
         }
-        tallies.iter_mut().map(|(key, tally)| (key.clone(), tally.measure(cluster, &silent))).collect()
+        let measure = |tally: &mut Tally| {
+            let mut found = tally.measure(cluster, &silent);
+            for Overdue { node, .. } in overdue.values().filter(|it| it.called(&tally.subject)) {
+                found.unmeasured.add(format!("{node} in {cluster} stopped reporting while it had calls there"));
+            }
+            found
+        };
+        tallies.iter_mut().map(|(key, tally)| (key.clone(), measure(tally))).collect()
     }
 
     pub(super) fn stream(self: &Arc<Self>, node: &Node) -> MeteredStream {
         let client = ClientId::of(node);
         *self.streams.lock().entry(client).or_default() += 1;
-        MeteredStream { meter: self.clone(), client, node: short(&node.id).into() }
+        let (number, node) = (self.next_stream.fetch_add(1, Ordering::Relaxed), short(&node.id).into());
+        MeteredStream { meter: self.clone(), number, client, node, destinations: BTreeSet::new(), is_overdue: false }
+    }
+}
+
+impl Overdue {
+    fn called(&self, subject: &Subject) -> bool {
+        self.destinations.iter().any(|destination| subject.scope.contains(destination))
     }
 }
 
@@ -156,17 +192,33 @@ impl Tally {
 /// One load report stream. Its client counts as reporting until this is dropped.
 pub(super) struct MeteredStream {
     meter: Arc<DrainMeter>,
+    number: u64,
     client: ClientId,
     node: Arc<str>,
+    /// Where its last report had calls. A drain may begin after that report.
+    destinations: BTreeSet<Locality>,
+    is_overdue: bool,
 }
 
 impl MeteredStream {
-    /// Reads `reports` only while a drain is in effect.
-    pub(super) fn report<'a>(&self, reports: impl Iterator<Item = Reported<'a>>) {
-        if self.meter.tallies.lock().is_empty() {
-            return;
+    /// Notes that no report has come in time.
+    pub(super) fn quiet(&mut self) {
+        if !self.destinations.is_empty() {
+            let (node, destinations) = (self.node.clone(), std::mem::take(&mut self.destinations));
+            let overdue = Overdue { client: self.client, node, destinations, ended: None };
+            self.meter.overdue.lock().insert(self.number, overdue);
+            self.is_overdue = true;
         }
-        for (name, destination, issued, open) in reports {
+    }
+
+    pub(super) fn report<'a>(&mut self, reports: impl Iterator<Item = Reported<'a>>) {
+        let is_draining = !self.meter.tallies.lock().is_empty();
+        self.destinations.clear();
+        for (name, destination, issued, open) in reports.filter(|(.., issued, open)| *issued > 0 || *open > 0) {
+            self.destinations.insert(destination.clone());
+            if !is_draining {
+                continue;
+            }
             let target = target(name);
             for tally in self.meter.tallies.lock().values_mut().filter(|it| covers(&it.subject, target.as_ref())) {
                 tally.calls[0] += issued as f64;
@@ -182,6 +234,9 @@ impl MeteredStream {
                 }
             }
         }
+        if std::mem::take(&mut self.is_overdue) {
+            self.meter.overdue.lock().remove(&self.number);
+        }
     }
 }
 
@@ -191,5 +246,7 @@ impl Drop for MeteredStream {
         if let Some(count) = streams.remove(&self.client).filter(|count| *count > 1) {
             streams.insert(self.client, count - 1);
         }
+        drop(streams);
+        self.meter.overdue.lock().entry(self.number).and_modify(|it| it.ended = Some(Instant::now()));
     }
 }

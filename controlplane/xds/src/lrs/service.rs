@@ -47,7 +47,7 @@ const MAX_RATE: f64 = 10_000_000.0;
 const MAX_INTERVAL: Duration = Duration::from_secs(366 * 24 * 3600);
 /// ORCA allows a utilization above 1, but not this far.
 const MAX_UTILIZATION: f64 = 1000.0;
-/// A client that has sent no report for this long is making no calls.
+/// A client that has sent no report for this long is making no calls, or is cut off.
 const QUIET: Duration = Duration::from_millis(2500);
 
 /// The load reporting service of one control plane.
@@ -114,7 +114,9 @@ impl LoadReports {
     /// Processes a request. `None` means that none came for [`QUIET`]: gRPC sends no reports while it makes no calls.
     fn take(&self, client: &mut Client, request: Option<&LoadStatsRequest>) {
         let topology = self.topology.borrow().clone();
-        if let Some((metered, request)) = client.metered.as_ref().zip(request) {
+        if let Some(metered) = client.metered.as_mut().filter(|_| request.is_none()) {
+            metered.quiet();
+        } else if let Some((metered, request)) = client.metered.as_mut().zip(request) {
             let topology = &*topology;
             metered.report(request.cluster_stats.iter().flat_map(|stats| {
                 stats.upstream_locality_stats.iter().filter_map(move |it| {

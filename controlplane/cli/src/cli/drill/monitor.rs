@@ -83,6 +83,8 @@ pub(super) struct Monitor {
     pub(super) baseline: Option<Sample>,
     /// The largest rise of an error ratio so far.
     pub(super) worst: Option<(ClusterName, AddedErrors)>,
+    /// By the latest status, why the scope may have calls that no rate shows.
+    pub(super) unconfirmed: Vec<String>,
 }
 
 impl Monitor {
@@ -96,7 +98,9 @@ impl Monitor {
 
     /// Records a status that was read at `now`.
     pub(super) fn observe(&mut self, status: Status, now: Duration) {
+        self.unconfirmed.clear();
         for listed in status.clusters.into_iter().filter(|listed| !self.ignored.contains(&listed.cluster)) {
+            self.unconfirmed.extend(listed.unconfirmed);
             let seen = self.clusters.entry(listed.cluster.clone()).or_default();
             let Some(load) = listed.load.filter(|load| load.drill == self.id) else { continue };
             if let Some(errors) = &load.added_errors
@@ -188,8 +192,12 @@ mod tests {
         let (mut age, mut load) = (0, healthy.clone());
         change(&mut age, &mut load);
         let clusters = [("a", Some(0), Some(healthy)), ("b", Some(age), Some(load)), ("old", None, None)];
-        let clusters =
-            clusters.map(|(name, age_ms, load)| ClusterLoad { cluster: name.parse().unwrap(), age_ms, load });
+        let clusters = clusters.map(|(name, age_ms, load)| ClusterLoad {
+            cluster: name.parse().unwrap(),
+            age_ms,
+            load,
+            unconfirmed: None,
+        });
         Status { id: Some(7), clusters: clusters.into() }
     }
 

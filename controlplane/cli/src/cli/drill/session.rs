@@ -41,7 +41,7 @@ pub(super) struct Run {
     pub(super) abort: Option<Abort>,
     /// The last sample before the restore.
     pub(super) drained: Option<Sample>,
-    /// The calls that the Drain's status still showed at the end.
+    /// The calls that were still in the scope at the end, or that could not be ruled out.
     pub(super) staying: Option<String>,
     /// Why the drain could not be deleted.
     pub(super) unrestored: Option<String>,
@@ -154,7 +154,7 @@ impl Session<'_> {
         }
     }
 
-    /// Reads and records whether the Drain's status shows calls in the scope.
+    /// Reads and records whether the scope has calls, or may have some.
     async fn calls_stay(&self) -> bool {
         let path = "/api/v1/policies/Drain/portolan-drill";
         let staying = match ask(self.drill, Method::GET, path, Parameters::default(), Vec::new(), READ_LIMIT).await {
@@ -166,7 +166,8 @@ impl Session<'_> {
             Err(error) => Some(format!("cannot read the drain: {error:#}")),
         };
         let mut run = self.run.borrow_mut();
-        run.staying = staying;
+        let unconfirmed = Some(run.monitor.unconfirmed.join("; ")).filter(|why| !why.is_empty());
+        run.staying = staying.or(unconfirmed.map(|why| format!("not confirmed: {why}")));
         run.staying.is_some()
     }
 
