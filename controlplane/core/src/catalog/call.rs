@@ -1,6 +1,7 @@
 //! The model of a call: resolves a dialed name to route backends, and each backend to its policy, scope and plan. xDS,
-//! `explain` and `what-if` all use it. Pure.
+//! `explain`, `what-if`, the drain check and the dashboard all use it. Pure.
 
+pub(crate) mod legs;
 mod split;
 
 use std::cmp::Reverse;
@@ -79,6 +80,11 @@ impl Leg {
     pub fn call(&self) -> Call {
         let via = self.routed.as_ref().map(|it| Via { dialed: it.dialed.clone(), served: it.stable.is_none() });
         Call { query: self.query.clone(), via }
+    }
+
+    /// The service that clients dial.
+    pub(crate) fn dialed(&self) -> &ServiceId {
+        self.routed.as_ref().map_or(&self.query.service, |it| &it.dialed.service)
     }
 
     /// The leg of the stable backend that this one follows.

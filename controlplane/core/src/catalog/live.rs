@@ -168,7 +168,7 @@ impl LiveCatalog {
     #[must_use]
     pub fn explain(&self, query: &Query) -> Option<Explanation> {
         let now = self.clock.now();
-        let excerpt = self.lock().excerpt_for(query, now)?;
+        let excerpt = self.lock().excerpt_for(query.clone(), now)?;
         excerpt.explain(query, now)
     }
 
@@ -176,7 +176,7 @@ impl LiveCatalog {
     #[must_use]
     pub fn endpoints(&self, query: &Query) -> Option<Listed> {
         let now = self.clock.now();
-        let excerpt = self.lock().excerpt_for(query, now)?;
+        let excerpt = self.lock().excerpt_for(query.clone(), now)?;
         excerpt.endpoints(query, now)
     }
 
@@ -216,7 +216,7 @@ impl LiveCatalog {
     #[must_use]
     #[doc(hidden)]
     pub fn snapshot_of(&self, service: &ServiceId) -> Inputs {
-        self.lock().inputs_of(service)
+        self.lock().inputs_of(&[service])
     }
 
     /// Replaces the findings of clusters, and replans the services whose findings changed.
@@ -255,7 +255,7 @@ impl LiveCatalog {
     #[doc(hidden)]
     pub fn basis(&self, key: &PlanKey) -> Basis {
         let now = self.clock.now();
-        let excerpt = self.lock().excerpt(key, now);
+        let excerpt = self.lock().excerpt(key.clone(), now);
         excerpt.basis(key, now)
     }
 
@@ -433,7 +433,11 @@ impl LiveCatalog {
     /// The plan that is or would be served for `call`, without subscribing to it.
     #[doc(hidden)]
     pub fn preview(&self, call: &Call) -> Served {
-        self.lock().preview(call, self.clock.now())
+        let (core, now) = (self.lock(), self.clock.now());
+        // A name that does not resolve needs no plan.
+        let Some(excerpt) = core.excerpt_for(call.clone(), now) else { return core.preview(call, now) };
+        drop(core);
+        excerpt.preview(call, now)
     }
 
     /// Whether some client dials the federated name of `service`.

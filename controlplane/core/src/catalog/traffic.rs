@@ -6,10 +6,12 @@ use std::time::Duration;
 use portolan_topology::names::{ClusterName, Locality, ServiceId};
 
 use super::assemble::Waiting;
+use super::call::Leg;
+use super::call::legs::Legs;
 use super::core::PlanKey;
 use super::planner::Planner;
-use super::ports;
-use super::served::NameScope;
+use super::served::PortRef;
+use super::what_if::split_flows;
 
 /// Where the planner sends the demand that clusters report.
 #[derive(Debug, Default)]
@@ -23,7 +25,7 @@ pub struct PlannedTraffic {
 }
 
 impl Planner {
-    /// Plans the first port of the `most` services with the highest demand.
+    /// Plans one port of each of the `most` services with the highest demand.
     pub fn traffic(&self, now: Duration, most: usize) -> PlannedTraffic {
         let usages = self.usages(now);
         let demands =
@@ -31,43 +33,75 @@ impl Planner {
         let mut demands: Vec<(&ServiceId, f64)> = demands.collect();
         demands.sort_by(|a, b| b.1.total_cmp(&a.1));
         let omitted = demands.split_off(most.min(demands.len()));
-        let mut traffic = PlannedTraffic {
+        let services = Vec::from_iter(demands.into_iter().map(|(service, _)| service.clone()));
+        PlannedTraffic {
+            rates: self.rates(&services, now, |_, _| services.clone()),
             omitted_services: omitted.len(),
             omitted_demand: omitted.iter().fold(0.0, |sum, (_, demand)| sum + demand),
-            ..PlannedTraffic::default()
-        };
-        let own = &self.inputs.cluster;
+        }
+    }
+
+    /// The planned calls to `service` and to the backends of its routes.
+    pub fn traffic_of(&self, service: &ServiceId, now: Duration) -> PlannedTraffic {
+        let own = std::slice::from_ref(service);
+        let rates = self.rates(own, now, |legs, client| {
+            let is_routed =
+                |id: &&ServiceId| legs.of(self, id, client, false).iter().any(|leg| leg.dialed() == service);
+            legs.backends().filter(|id| *id != service).filter(is_routed).chain(own).cloned().collect()
+        });
+        PlannedTraffic { rates, ..PlannedTraffic::default() }
+    }
+
+    /// Resolves the routes that concern `named`, and plans the services that `select` returns.
+    fn rates(
+        &self,
+        named: &[ServiceId],
+        now: Duration,
+        select: impl FnOnce(&Legs, &Locality) -> Vec<ServiceId>,
+    ) -> BTreeMap<(Locality, Locality), f64> {
+        let (own, mut rates) = (&self.inputs.cluster, BTreeMap::new());
+        let client = self.inputs.topology.locality(own, None).filter(|_| !named.is_empty());
+        let Some(client) = client else { return rates };
+        let legs = Legs::new(self, &client, named, now);
         let other = self.inputs.topology.clusters().map(|cluster| &cluster.name).find(|name| *name != own);
-        for (service, _) in demands {
-            let mut flows = self.flows(service, own, now);
+        for service in select(&legs, &client) {
+            // Demand is not reported by route. A canary gets most of its calls from its split.
+            let leg = legs.of(self, &service, &client, false).into_iter().min_by_key(|leg| leg.stable().is_none());
+            let Some(leg) = leg else { continue };
+            let mut flows = self.flows(&leg, own, now).unwrap_or_default();
+            let drains = [&service, leg.dialed()].into_iter().flat_map(|it| self.controls.overrides.drains(it));
             // A local drain moves only this cluster's clients.
-            if let Some(other) = other.filter(|_| self.controls.overrides.drains(service).next().is_some()) {
-                flows.retain(|((source, _), _)| source.cluster == *own);
-                flows.extend(
-                    self.flows(service, other, now).into_iter().filter(|((source, _), _)| source.cluster != *own),
-                );
+            if let Some(other) = other.filter(|_| drains.count() > 0) {
+                flows.retain(|(source, ..)| source.cluster == *own);
+                flows.extend(self.flows(&leg, other, now).into_iter().flatten().filter(|it| it.0.cluster != *own));
             }
-            for (path, rate) in flows {
-                *traffic.rates.entry(path).or_default() += rate;
+            for (source, destination, rate) in flows {
+                *rates.entry((source, destination)).or_default() += rate;
             }
         }
-        traffic
+        rates
     }
 
     /// The flows of all sources, as they are planned for the clients of `cluster`.
-    fn flows(&self, service: &ServiceId, cluster: &ClusterName, now: Duration) -> Vec<((Locality, Locality), f64)> {
-        let port = ports::by_cluster(&self.inputs, service).find_map(|(_, ports)| ports.first());
-        let (Some(port), Some(client)) = (port, self.inputs.topology.locality(cluster, None)) else {
-            return Vec::new();
+    fn flows(&self, leg: &Leg, cluster: &ClusterName, now: Duration) -> Option<Vec<(Locality, Locality, f64)>> {
+        let topology = &self.inputs.topology;
+        let prepare = |Leg { query, routed }: &Leg| {
+            let (PortRef::Number(port), Some(client)) = (&query.port, topology.locality(cluster, None)) else {
+                return None;
+            };
+            let key = PlanKey { service: query.service.clone(), port: *port, scope: query.scope, client };
+            Some(self.prepare_via(&key, routed.as_ref().map(|it| &it.dialed), now, Waiting::Counted))
         };
-        let key = PlanKey { service: service.clone(), port: port.number, scope: NameScope::Federation, client };
-        let loads = self.prepare(&key, now, Waiting::Counted).solve(&self.inputs.topology).loads();
-        let flows = loads.iter().flat_map(|load| {
-            load.sources
-                .iter()
-                .map(|inflow| ((inflow.source.clone(), load.locality.clone()), inflow.requests_per_second))
-        });
-        flows.collect()
+        let (mut own, mut flows) = (prepare(leg)?, Vec::new());
+        if let Some(stable) = leg.stable() {
+            flows = split_flows(&prepare(&stable)?, &own, topology, &|_| true).concat();
+            // Only the calls to its cluster-local name remain.
+            own.assembled.view.demand.clear();
+        }
+        for load in own.solve(topology).loads() {
+            flows.extend(load.sources.into_iter().map(|it| (it.source, load.locality.clone(), it.requests_per_second)));
+        }
+        Some(flows)
     }
 }
 

@@ -2,7 +2,6 @@
 
 mod cases;
 pub mod model;
-mod routed;
 mod service;
 #[cfg(test)]
 mod tests;
@@ -21,9 +20,10 @@ use self::cases::Change;
 pub use self::cases::Scopes;
 pub(crate) use self::cases::check_scope;
 use self::model::{Case, Figures, LostDemand, Outcome, Prediction, Row, ServicePrediction};
-use self::routed::Legs;
 use self::service::Service;
+pub(super) use self::service::split_flows;
 use super::LiveCatalog;
+use super::call::legs::Legs;
 use super::model::Inputs;
 use super::planner::Planner;
 use crate::overrides::{Active, Effect, LocalOverride};

@@ -13,6 +13,7 @@ mod status;
 pub mod voters;
 mod write;
 
+use std::cell::OnceCell;
 use std::sync::Arc;
 
 use jiff::Timestamp;
@@ -78,7 +79,8 @@ impl PolicyService {
         }
         let set = policy.applied().borrow().clone();
         let inputs = self.catalog.snapshot();
-        let exported = self.exports.borrow().of(&inputs.local);
+        let callers = OnceCell::new();
+        let callers = &|| callers.get_or_init(|| self.callers(&inputs));
         let history = |key: &str| policy.machine().changes().filter(|change| change.key == key).cloned().collect();
         let (nacked, now) = (self.federation.nacked(), Timestamp::now());
         let mismatches = &self.agreement.clusters();
@@ -87,7 +89,7 @@ impl PolicyService {
             let (at, measurement) = measurements.get(&(Subject::of(spec).key(), cluster.clone()))?;
             (at.elapsed() < MAX_AGE).then(|| measurement.clone())
         };
-        let (set, history, inputs, exported) = (&set, &history, &inputs, &exported);
-        Ok(read(Known { set, history, measured, inputs, exported, mismatches, nacked, now }))
+        let (set, history, inputs) = (&set, &history, &inputs);
+        Ok(read(Known { set, history, measured, inputs, callers, mismatches, nacked, now }))
     }
 }

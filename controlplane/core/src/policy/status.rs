@@ -8,13 +8,13 @@ use portolan_topology::names::ClusterName;
 use portolan_topology::policy::model::parse;
 use portolan_topology::policy::model::{PolicyObject, PolicySet, StoredPolicy, conflicts};
 use portolan_topology::policy::{Conflict, DrainSpec, Owner, TargetRef};
-use portolan_topology::service::LocalServices;
 use portolan_topology::view::Liveness;
 use serde::Serialize;
 use serde_json::Value;
 
 use super::agreement::Mismatch;
 use super::drain::progress::{Measured, Phase, Progress, drains_since, progress};
+use super::drain::reach::Callers;
 use crate::catalog::model::Inputs;
 use crate::measurement::Findings;
 
@@ -27,8 +27,8 @@ pub struct Known<'a> {
     pub(super) history: &'a dyn Fn(&str) -> Vec<Change>,
     pub(super) measured: Measured<'a>,
     pub(super) inputs: &'a Inputs,
-    /// The local services that are exported to other clusters.
-    pub(super) exported: &'a LocalServices,
+    /// Computed only for a Drain.
+    pub(super) callers: &'a dyn Fn() -> &'a Callers,
     /// The clusters whose revisions do not identify the same policy as this cluster's.
     pub(super) mismatches: &'a BTreeMap<ClusterName, Mismatch>,
     /// The number of this cluster's clients that NACK their configuration.
@@ -104,7 +104,7 @@ impl Known<'_> {
         let mut drain_status = None;
         if let PolicyObject::Drain(drain) = &stored.object {
             let since = drains_since(drain, stored, &(self.history)(key));
-            let progress = progress(self.inputs, self.exported, self.set, drain, self.measured, since, self.now);
+            let progress = progress(self.inputs, (self.callers)(), self.set, drain, self.measured, since, self.now);
             let live = clusters.iter().filter(|cluster| !self.has_failed(&cluster.name));
             conditions.push(drained(&drain.spec, &progress, &programmed(stored.revision, live, self.mismatches)));
             drain_status = Some(DrainStatus {
@@ -334,13 +334,14 @@ spec:
             gateways: Arc::default(),
         };
         let now = Timestamp::UNIX_EPOCH + Duration::from_secs(1_000);
+        let callers = Callers::default();
         let known = Known {
             set: &set,
             history: &|_| Vec::new(),
             measured: &|_, _| Some(Default::default()),
             inputs: &inputs,
             mismatches: &BTreeMap::new(),
-            exported: &inputs.local,
+            callers: &|| &callers,
             nacked: 1,
             now,
         };

@@ -208,12 +208,14 @@ impl PolicyService {
             return BTreeMap::new();
         }
         let inputs = self.catalog.snapshot();
-        let exported = self.exports.borrow().of(&inputs.local);
-        let local = self.stranded_beside_local_drains(after, drains, now).into_iter().map(|(service, cluster)| {
-            let described = format!("{service} (for clients in {cluster}, which has a local drain)");
-            (service, described)
-        });
-        let everywhere = stranded(&inputs, &exported, after, drains, now);
+        let callers = self.callers(&inputs);
+        let local = self.stranded_beside_local_drains((&inputs, &callers), after, drains, now).into_iter().map(
+            |(service, cluster)| {
+                let described = format!("{service} (for clients in {cluster}, which has a local drain)");
+                (service, described)
+            },
+        );
+        let everywhere = stranded(&inputs, &callers, after, drains, now);
         local.chain(everywhere.iter().map(|it| (it.service.clone(), it.to_string()))).collect()
     }
 

@@ -33,6 +33,32 @@ pub struct BackendShown {
     pub follows: Option<ServicePort>,
 }
 
+impl BackendShown {
+    /// Where its calls go, as the words that follow its share.
+    pub fn about(&self) -> String {
+        let Some(Plan { service, .. }) = &self.plan else {
+            return "fail: the backend is missing or not known yet".to_owned();
+        };
+        match &self.follows {
+            Some(stable) => {
+                format!(
+                    "to {service}; they leave the cluster with {stable}, which takes them where this backend is unusable"
+                )
+            }
+            None if self.cluster_local => format!("to {service}, in this cluster only"),
+            None => format!("to {service}"),
+        }
+    }
+
+    /// What its plan's table does not show.
+    pub fn notes(&self) -> Vec<String> {
+        let Some(plan) = &self.plan else { return Vec::new() };
+        let fails = plan.priorities.iter().flatten().all(|planned| planned.unhealthy);
+        let omitted = plan.omitted.iter().map(|omitted| format!("{}: {}", omitted.cluster, omitted.because));
+        fails.then(|| "no usable endpoint: these calls fail".to_owned()).into_iter().chain(omitted).collect()
+    }
+}
+
 pub(super) fn explain(catalog: &LiveCatalog, query: &Query, routes: &[&ServiceRoute]) -> Vec<RuleShown> {
     let rule = |route: &&ServiceRoute| {
         let Served::Present(service) = catalog.preview(&query.clone().into()) else { return None };

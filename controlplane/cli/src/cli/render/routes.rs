@@ -17,22 +17,10 @@ pub(super) fn rules(rules: &[RuleShown], wide: bool) -> String {
 }
 
 fn backend(backend: &BackendShown, wide: bool) -> String {
-    let share = percent(backend.share);
-    let Some(plan) = &backend.plan else { return format!("  {share} fail: the backend is missing or not known yet\n") };
-    let scope = match &backend.follows {
-        Some(stable) => {
-            format!("; they leave the cluster with {stable}, which takes them where this backend is unusable")
-        }
-        None if backend.cluster_local => ", in this cluster only".to_owned(),
-        None => String::new(),
-    };
-    let mut text = format!("  {share} to {}{scope}\n", plan.service);
-    if !plan.priorities.is_empty() {
+    let mut text = format!("  {} {}\n", percent(backend.share), backend.about());
+    if let Some(plan) = backend.plan.as_ref().filter(|plan| !plan.priorities.is_empty()) {
         text.extend(plan_table(plan, &PlanBasis::default(), wide).lines().map(|line| format!("    {line}\n")));
     }
-    if plan.priorities.iter().flatten().all(|planned| planned.unhealthy) {
-        text.push_str("    ! no usable endpoint: these calls fail\n");
-    }
-    text.extend(plan.omitted.iter().map(|omitted| format!("    ! {}: {}\n", omitted.cluster, omitted.because)));
+    text.extend(backend.notes().iter().map(|note| format!("    ! {note}\n")));
     text
 }

@@ -1,4 +1,4 @@
-//! Copies one service out of the catalog, so that a reader can plan it without the lock. Pure.
+//! Copies what one plan depends on out of the catalog, so that a reader can compute it without the lock. Pure.
 //!
 //! An excerpt shares nothing with the remote state that the next change would have to copy.
 
@@ -9,14 +9,15 @@ use std::time::Duration;
 use portolan_federation::model::{Remote, RemoteCluster};
 use portolan_topology::names::{ClusterName, ServiceId, ServicePort};
 
-use super::{Core, Inputs, Key, PlanKey, Query, plan_key};
+use super::{Call, Core, Inputs, Key, plan_key};
 
 impl Core {
     /// A catalog that gives the same results for `key` as this one.
-    pub(in crate::catalog) fn excerpt(&self, key: &PlanKey, now: Duration) -> Self {
-        let key = &Key::from(key.clone());
+    pub(in crate::catalog) fn excerpt(&self, key: impl Into<Key>, now: Duration) -> Self {
+        let key: &Key = &key.into();
         let mut planner = self.planner.clone();
-        planner.inputs = self.inputs_of(&key.service);
+        let dialed = key.via.iter().map(|via| &via.dialed.service);
+        planner.inputs = self.inputs_of(&Vec::from_iter(dialed.chain([&key.service])));
         // Without the policy, which `planner` has indexed already, a new catalog costs nothing.
         let empty = Self::new(Inputs { policy: None, ..planner.inputs.clone() }, HashMap::new(), self.started);
         let remembered = self.remembered.get(key).map(|it| (key.clone(), it.clone())).into_iter().collect();
@@ -27,30 +28,35 @@ impl Core {
         excerpt
     }
 
-    /// The excerpt for the plan of `query`. `None` if the name does not resolve.
-    pub(in crate::catalog) fn excerpt_for(&self, query: &Query, now: Duration) -> Option<Self> {
-        Some(self.excerpt(&plan_key(&query.clone().into(), self.port_of(query, now)?), now))
+    /// The excerpt for the plan of `call`. `None` if the name does not resolve.
+    pub(in crate::catalog) fn excerpt_for(&self, call: impl Into<Call>, now: Duration) -> Option<Self> {
+        let call = call.into();
+        Some(self.excerpt(plan_key(&call, self.port_of(&call, now)?), now))
     }
 
-    /// The inputs, with only `service` in the remote state.
-    pub(in crate::catalog) fn inputs_of(&self, service: &ServiceId) -> Inputs {
+    /// The inputs, with only `services` in the remote state.
+    pub(in crate::catalog) fn inputs_of(&self, services: &[&ServiceId]) -> Inputs {
         let Inputs { topology, remote, .. } = self.inputs();
-        let clusters = remote.clusters.iter().map(|(name, it)| (name.clone(), Arc::new(cluster_with(it, service))));
-        let lists_of = |cluster: &ClusterName| {
+        let clusters = remote.clusters.iter().map(|(name, it)| (name.clone(), Arc::new(cluster_with(it, services))));
+        let lists_of = |(cluster, service): (&ClusterName, &ServiceId)| {
             let key = |port| (cluster.clone(), ServicePort { service: service.clone(), port });
             remote.lists.range(key(u16::MIN)..=key(u16::MAX)).map(|(key, list)| (key.clone(), list.clone()))
         };
         let names = topology.clusters().map(|cluster| &cluster.name).chain(remote.clusters.keys());
-        let remote = Arc::new(Remote { clusters: clusters.collect(), lists: names.flat_map(lists_of).collect() });
+        let lists = names.flat_map(|name| services.iter().map(move |service| (name, *service))).flat_map(lists_of);
+        let remote = Arc::new(Remote { clusters: clusters.collect(), lists: lists.collect() });
         Inputs { remote, ..self.inputs().clone() }
     }
 }
 
-fn cluster_with(cluster: &RemoteCluster, service: &ServiceId) -> RemoteCluster {
-    let demand = cluster.demand.range((service.clone(), None)..).take_while(|((of, _), _)| of == service);
+fn cluster_with(cluster: &RemoteCluster, services: &[&ServiceId]) -> RemoteCluster {
+    let demand = services.iter().flat_map(|&service| {
+        cluster.demand.range((service.clone(), None)..).take_while(move |((of, _), _)| of == service)
+    });
+    let states = services.iter().filter_map(|&service| Some((service.clone(), cluster.services.get(service)?.clone())));
     RemoteCluster {
         name: cluster.name.clone(),
-        services: cluster.services.get(service).map(|it| (service.clone(), it.clone())).into_iter().collect(),
+        services: states.collect(),
         demand: demand.map(|(key, rate)| (key.clone(), *rate)).collect(),
         ..*cluster
     }
@@ -75,7 +81,7 @@ mod tests {
         let _watched = core.watch(query("b.shop", "e1/east-a"), now);
         for (client, watched) in [("e1/east-a", true), ("e2/east-a", false)] {
             let query = query("b.shop", client);
-            let excerpt = core.excerpt_for(&query, now).unwrap();
+            let excerpt = core.excerpt_for(query.clone(), now).unwrap();
             let explained = excerpt.explain(&query, now).unwrap();
             let key = plan_key(&query.clone().into(), explained.port);
             assert_eq!(explained.watched, watched);

@@ -15,9 +15,9 @@ use portolan_topology::view::Liveness;
 
 use super::cases::{Change, contains, cover};
 use super::model::{Figures, Flow, LostDemand, Outcome, Row, ServicePrediction, Summary};
-use super::routed::Legs;
 use crate::catalog::PlanKey;
 use crate::catalog::assemble::Waiting;
+use crate::catalog::call::legs::Legs;
 use crate::catalog::call::{Leg, follow};
 use crate::catalog::planner::{Planner, Prepared};
 use crate::catalog::served::PortRef;
@@ -266,7 +266,7 @@ impl<'a> Service<'a> {
 }
 
 /// Where the calls to `canary` from the `wanted` clusters go: to its own endpoints, and to those of `stable`.
-fn split_flows(
+pub(in crate::catalog) fn split_flows(
     stable: &Prepared,
     canary: &Prepared,
     topology: &Topology,

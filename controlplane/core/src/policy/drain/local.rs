@@ -13,7 +13,7 @@ use portolan_topology::policy::{Drain, DrainSpec};
 use portolan_topology::view::Liveness;
 use serde_json::{Value, json};
 
-use super::reach::{Stranded, stranded, stranded_at};
+use super::reach::{Callers, Stranded, stranded, stranded_at};
 use super::spec_of;
 use crate::catalog::model::Inputs;
 use crate::overrides::{Active, Effect, MAX_DURATION, MAX_REASON, Override, one_line};
@@ -66,8 +66,8 @@ impl PolicyService {
         let set = self.raft().applied().borrow().clone();
         let after = with_drains(&set, active.0.iter().filter_map(as_drain).chain([drain.clone()]));
         let inputs = self.catalog.snapshot();
-        let exported = self.exports.borrow().of(&inputs.local);
-        let services: Vec<_> = stranded_at(&inputs, &exported, &after, &[drain], Timestamp::now())
+        let callers = self.callers(&inputs);
+        let services: Vec<_> = stranded_at(&inputs, &callers, &after, &[drain], Timestamp::now())
             .into_iter()
             .filter(|it| affects(it, &inputs, &self.cluster))
             .map(|stranded| stranded.service.to_string())
@@ -89,6 +89,7 @@ impl PolicyService {
     /// The services that `drains` leave without endpoints for the clients of a cluster, together with its local drains.
     pub(in crate::policy) fn stranded_beside_local_drains(
         &self,
+        (inputs, callers): (&Inputs, &Callers),
         after: &PolicySet,
         drains: &[&Drain],
         now: Timestamp,
@@ -100,18 +101,17 @@ impl PolicyService {
                 by_cluster.entry(local.cluster).or_default().push(drain);
             }
         }
-        let inputs = self.catalog.snapshot();
-        let exported = self.exports.borrow().of(&inputs.local);
         let remote = &inputs.remote.clusters;
         // A cluster that has failed has no clients.
         by_cluster.retain(|cluster, _| remote.get(cluster).is_none_or(|it| it.liveness != Liveness::Failed));
         let is_federated = |service: &ServiceId| {
-            exported.services.contains_key(service) || remote.values().any(|it| it.services.contains_key(service))
+            callers.exported.services.contains_key(service)
+                || remote.values().any(|it| it.services.contains_key(service))
         };
         let mut found = BTreeMap::new();
         for (cluster, local) in by_cluster {
-            for it in stranded(&inputs, &exported, &with_drains(after, local), drains, now) {
-                if affects(&it, &inputs, &cluster) && (cluster == self.cluster || is_federated(&it.service)) {
+            for it in stranded(inputs, callers, &with_drains(after, local), drains, now) {
+                if affects(&it, inputs, &cluster) && (cluster == self.cluster || is_federated(&it.service)) {
                     found.entry(it.service).or_insert_with(|| cluster.clone());
                 }
             }

@@ -13,12 +13,12 @@ use portolan_topology::names::{ClusterName, Locality, ServiceId};
 use portolan_topology::plan::{PlannedLocality, Route};
 use portolan_topology::policy::model::{PolicyObject, PolicySet, StoredPolicy};
 use portolan_topology::policy::{ActiveDrain, Drain, DrainSpec, EffectivePolicy, Scope};
-use portolan_topology::service::LocalServices;
 use portolan_topology::view::{Liveness, ServiceView};
 use serde::Serialize;
 
-use super::reach::{Stranded, stranded_at};
+use super::reach::{Callers, Stranded, stranded_at};
 use crate::catalog::PlanKey;
+use crate::catalog::call::legs::{Way, Ways};
 use crate::catalog::model::{Inputs, intended, port_name};
 use crate::catalog::served::NameScope;
 use crate::measurement::Measurement;
@@ -83,11 +83,10 @@ fn has_same_effect(a: &DrainSpec, b: &DrainSpec) -> bool {
     (&a.scope, &a.services, a.percent, a.over, a.start_time) == (&b.scope, &b.services, b.percent, b.over, b.start_time)
 }
 
-/// The progress of `drain`, which is in `set`. `since` is the result of [`drains_since`], and `exported` holds the
-/// local services that are exported to other clusters.
+/// The progress of `drain`, which is in `set`. `since` is the result of [`drains_since`].
 pub(crate) fn progress(
     inputs: &Inputs,
-    exported: &LocalServices,
+    callers: &Callers,
     set: &PolicySet,
     drain: &Drain,
     measured: Measured<'_>,
@@ -97,7 +96,7 @@ pub(crate) fn progress(
     let (phase, taken) = way(&drain.spec, since, now);
     let percent = (f64::from(drain.spec.percent) * taken).round() as u32;
     let active = matches!(phase, Phase::Ramping | Phase::Complete);
-    let stranded = if active { stranded_at(inputs, exported, set, &[drain], now) } else { Vec::new() };
+    let stranded = if active { stranded_at(inputs, callers, set, &[drain], now) } else { Vec::new() };
     let measured_so_far = Measurement::default();
     let mut found =
         Progress { phase, percent, remaining: None, measured: measured_so_far, still_called: false, stranded };
@@ -111,7 +110,7 @@ pub(crate) fn progress(
         let reachable = liveness == Some(Liveness::Fresh);
         let mut rate = None;
         if let Some(measurement) = measured(&drain.spec, cluster).filter(|_| active && reachable) {
-            let allowed = || measurement.total * allowed_share(inputs, set, drain, cluster, now);
+            let allowed = || measurement.total * allowed_share(inputs, &callers.ways, set, drain, cluster, now);
             found.still_called |=
                 phase == Phase::Complete && measurement.inside > 0.0 && measurement.inside > allowed();
             rate = (measurement.total > 0.0).then_some(measurement.inside);
@@ -127,7 +126,7 @@ pub(crate) fn progress(
             }
         }
         let rate = rate.or_else(|| {
-            let plans = planned(inputs, set, drain, cluster, [0, drain.spec.percent], now).into_iter();
+            let plans = planned(inputs, &callers.ways, set, drain, cluster, [0, drain.spec.percent], now).into_iter();
             plans.map(|(rate, [before, after])| rate * (before + (after - before) * taken)).reduce(|a, b| a + b)
         });
         found.remaining = found.remaining.into_iter().chain(rate).reduce(|a, b| a + b);
@@ -158,13 +157,20 @@ fn fraction(elapsed: Duration, over: Duration) -> f64 {
 }
 
 /// The largest share of the calls of `cluster`'s clients that the scope may get under `drain`.
-fn allowed_share(inputs: &Inputs, set: &PolicySet, drain: &Drain, cluster: &ClusterName, now: Timestamp) -> f64 {
+fn allowed_share(
+    inputs: &Inputs,
+    ways: &Ways,
+    set: &PolicySet,
+    drain: &Drain,
+    cluster: &ClusterName,
+    now: Timestamp,
+) -> f64 {
     if drain.spec.percent >= 100 {
         return 0.0;
     }
     let left = 1.0 - f64::from(drain.spec.percent) / 100.0;
     let (mut demand, mut allowed) = (0.0, 0.0);
-    for (rate, [after, immovable]) in planned(inputs, set, drain, cluster, [drain.spec.percent, 100], now) {
+    for (rate, [after, immovable]) in planned(inputs, ways, set, drain, cluster, [drain.spec.percent, 100], now) {
         demand += rate;
         // A plan that keeps calls for lack of other endpoints does not fulfill the Drain.
         allowed += rate * if immovable > 0.0 { after * left } else { after };
@@ -176,6 +182,7 @@ fn allowed_share(inputs: &Inputs, set: &PolicySet, drain: &Drain, cluster: &Clus
 /// The demand of `cluster`'s clients by service and zone, with the scope's planned share if `drain` had each of `percents`.
 fn planned(
     inputs: &Inputs,
+    ways: &Ways,
     set: &PolicySet,
     drain: &Drain,
     cluster: &ClusterName,
@@ -185,12 +192,15 @@ fn planned(
     let remote = || inputs.remote.clusters.get(cluster).map(|cluster| &cluster.demand);
     let demand = if *cluster == inputs.cluster { Some(inputs.demand.as_ref()) } else { remote() };
     let concerned = |service: &ServiceId| drain.spec.services.as_ref().is_none_or(|all| all.contains(service));
-    let demand = demand.into_iter().flatten().filter(|((service, _), _)| concerned(service));
-    let plans = demand.filter_map(|((service, zone), rate)| {
+    let plans = demand.into_iter().flatten().filter_map(|((called, zone), rate)| {
+        let is_concerned = |way: &Way| [called, &way.dialed, &way.planned].into_iter().any(concerned);
+        // Demand is not reported by route. A canary gets most of its calls from its split.
+        let way = ways.of(called).into_iter().filter(is_concerned).min_by_key(|way| way.planned == *called)?;
+        let service = &way.planned;
         let (port, client) = (port(inputs, service)?, inputs.topology.locality(cluster, zone.as_ref())?);
         let key = PlanKey { service: service.clone(), port, scope: NameScope::Federation, client };
         let shares = percents.map(|percent| {
-            let mut policy = set.effective(service, port_name(inputs, &key), now);
+            let mut policy = way.policy(set, port_name(inputs, &key), now);
             policy.drains.retain(|other| other.name != drain.name);
             policy.drains.extend((percent > 0).then(|| ActiveDrain { percent, ..drain.active() }));
             share(inputs, &key, &policy, &drain.spec.scope)
@@ -254,7 +264,7 @@ mod tests {
         zone_a.spec.restore_over = Duration::from_secs(50);
         spec(&mut zone_a.spec);
         let set = set(std::slice::from_ref(&zone_a));
-        progress(&inputs, &inputs.local, &set, &zone_a, &|_, _| None, at(0), at(now))
+        progress(&inputs, &Callers::default(), &set, &zone_a, &|_, _| None, at(0), at(now))
     }
 
     #[track_caller]
@@ -345,7 +355,7 @@ mod tests {
         let set = set(std::slice::from_ref(&zone_a));
         for (now, wanted) in [(0, 50.0), (50, 25.0), (100, 0.0)] {
             let found =
-                progress(&inputs, &inputs.local, &set, &zone_a, &|_, _| None, at(0), at(now)).remaining.unwrap();
+                progress(&inputs, &Callers::default(), &set, &zone_a, &|_, _| None, at(0), at(now)).remaining.unwrap();
             assert!((found - wanted).abs() < 1e-6, "at {now}: {found} where {wanted} was expected");
         }
     }
@@ -357,11 +367,34 @@ mod tests {
     }
 
     #[test]
+    fn a_canary_is_planned_with_its_stable_backend_under_the_dialed_name() {
+        let mut inputs = inputs(&["use1-a/a", "use1-a/b"], &[]);
+        let [dialed, planned, canary] =
+            ["cart.shop", "checkout.shop", "next.shop"].map(|it| it.parse::<ServiceId>().unwrap());
+        inputs.demand = Arc::new([((canary.clone(), Some("a".parse().unwrap())), 100.0)].into());
+        let mut zone_a = drain("zone=a");
+        (zone_a.spec.percent, zone_a.spec.services) = (50, Some(vec![dialed.clone()]));
+        let callers = Callers { ways: Ways([(canary, [Way { dialed, planned }].into())].into()), ..Callers::default() };
+        let set = set(std::slice::from_ref(&zone_a));
+        let found = progress(&inputs, &callers, &set, &zone_a, &|_, _| None, at(0), at(1));
+        assert_eq!(found.remaining.map(f64::round), Some(70.0));
+    }
+
+    #[test]
+    fn a_peer_of_an_older_version_is_named_as_unmeasured() {
+        let (inputs, zone_a) = (inputs(&["use1-a/a", "use1-b/b", "euw1-a/c", "usw1-a/d"], &[]), drain("zone=a"));
+        let measured = |_: &DrainSpec, cluster: &ClusterName| (cluster.as_str() != "use1-b").then(Measurement::default);
+        let set = set(std::slice::from_ref(&zone_a));
+        let found = progress(&inputs, &Callers::default(), &set, &zone_a, &measured, at(0), at(1));
+        assert_eq!(found.measured.doubts().unwrap(), "use1-b sends no measurement; it may run an older version");
+    }
+
+    #[test]
     fn a_service_with_nothing_else_is_named() {
         let inputs = inputs(&["use1-a/a"], &[]);
         let zone_a = drain("zone=a");
         let set = set(std::slice::from_ref(&zone_a));
-        let found = progress(&inputs, &inputs.local, &set, &zone_a, &|_, _| None, at(0), at(1_000));
+        let found = progress(&inputs, &Callers::default(), &set, &zone_a, &|_, _| None, at(0), at(1_000));
         assert_eq!(found.stranded.iter().map(ToString::to_string).collect::<Vec<_>>(), ["checkout.shop"]);
     }
 }

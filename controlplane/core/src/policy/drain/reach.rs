@@ -3,11 +3,15 @@
 //! The drained endpoints of such a service keep serving, which defeats the drain. Clients reach their own network
 //! directly and other networks through gateways, so a service may be stranded on only some networks.
 //!
+//! The backend of a route is also subject to the drains and restrictions of the dialed service. A canary is never stranded,
+//! because the stable backend takes its calls.
+//!
 //! An unexported service has clients only in its own cluster, and they can only fail over to its other zones. It can
 //! therefore block a drain of a zone, but not a drain of the whole cluster, during which it keeps serving them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::Arc;
 
 use jiff::Timestamp;
 use portolan_topology::names::{Locality, NetworkName, ServiceId};
@@ -17,7 +21,24 @@ use portolan_topology::service::{Health, LocalServices};
 use portolan_topology::topology::Topology;
 use portolan_topology::view::Liveness;
 
+use crate::catalog::call::legs::Ways;
 use crate::catalog::model::Inputs;
+use crate::policy::PolicyService;
+
+/// Who can call each service, and by which names.
+#[derive(Debug, Default)]
+pub(crate) struct Callers {
+    /// The local services that are exported to other clusters.
+    pub(crate) exported: Arc<LocalServices>,
+    pub(crate) ways: Ways,
+}
+
+impl PolicyService {
+    pub(crate) fn callers(&self, inputs: &Inputs) -> Callers {
+        let exported = self.exports.borrow().of(&inputs.local);
+        Callers { exported, ways: self.catalog.ways() }
+    }
+}
 
 /// A service that would have no ready endpoints outside the drained scopes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,10 +60,10 @@ impl fmt::Display for Stranded {
 }
 
 /// The services that `drains`, which are in `after`, would strand at any time from `now` on, and that have endpoints
-/// without those drains. `exported` holds the local services that are exported to other clusters.
+/// without those drains.
 pub(crate) fn stranded(
     inputs: &Inputs,
-    exported: &LocalServices,
+    callers: &Callers,
     after: &PolicySet,
     drains: &[&Drain],
     now: Timestamp,
@@ -51,7 +72,7 @@ pub(crate) fn stranded(
     let times = all_drains(after).flat_map(|drain| [drain.spec.start_time, drain.spec.end_time]).flatten();
     let moments: BTreeSet<Timestamp> = times.filter(|at| *at > now).chain([now]).collect();
     let mut found = BTreeMap::new();
-    for stranded in moments.into_iter().flat_map(|at| stranded_at(inputs, exported, after, drains, at)) {
+    for stranded in moments.into_iter().flat_map(|at| stranded_at(inputs, callers, after, drains, at)) {
         found.entry(stranded.service.clone()).or_insert(stranded);
     }
     found.into_values().collect()
@@ -60,7 +81,7 @@ pub(crate) fn stranded(
 /// The services that `drains` strand at the time `at`.
 pub(crate) fn stranded_at(
     inputs: &Inputs,
-    exported: &LocalServices,
+    Callers { exported, ways }: &Callers,
     after: &PolicySet,
     drains: &[&Drain],
     at: Timestamp,
@@ -73,15 +94,21 @@ pub(crate) fn stranded_at(
     let replaced = |old: &Drain| drains.iter().any(|new| new.name == old.name);
     let old: Vec<&DrainSpec> = all_drains(after).filter(|old| !replaced(old)).map(|drain| &drain.spec).collect();
     let new: Vec<&DrainSpec> = drains.iter().map(|drain| &drain.spec).collect();
-    for (service, mut ready) in ready_localities(inputs) {
+    let called = ready_localities(inputs).into_iter().flat_map(|(service, ready)| {
+        let by_own_plan = ways.of(&service).into_iter().filter(move |way| way.planned == service);
+        by_own_plan.map(move |way| (way, ready.clone()))
+    });
+    for (way, mut ready) in called {
+        let service = way.planned.clone();
         // Until the exports have synced, any service may have clients in other clusters.
         let is_private = exported.synced && !exported.services.contains_key(&service);
         if is_private && is_own_cluster_drained(inputs, after, &service, at) {
             ready.retain(|locality| locality.cluster != inputs.cluster);
         }
-        let policy = after.effective(&service, None, at).base.locality;
-        let drained =
-            |locality: &Locality, by: &[&DrainSpec]| by.iter().any(|drain| takes(drain, &service, locality, at));
+        let policy = way.policy(after, None, at).base.locality;
+        let drained = |locality: &Locality, by: &[&DrainSpec]| {
+            by.iter().any(|drain| [&service, &way.dialed].into_iter().any(|name| takes(drain, name, locality, at)))
+        };
         // For each network whose clients have endpoints, whether they keep any under the new drains.
         let keeps = networks.iter().copied().filter_map(|network| {
             let has =
@@ -97,6 +124,7 @@ pub(crate) fn stranded_at(
             stranded.push(Stranded { service, networks });
         }
     }
+    stranded.dedup_by(|a, b| a.service == b.service);
     stranded
 }
 
@@ -175,7 +203,8 @@ mod tests {
     fn left(inputs: &Inputs, exported: &LocalServices, in_force: &[Drain], new: &Drain) -> Vec<String> {
         let all: Vec<Drain> = in_force.iter().chain([new]).cloned().collect();
         let now = Timestamp::from_second(1_000).unwrap();
-        stranded(inputs, exported, &set(&all), &[new], now).iter().map(ToString::to_string).collect()
+        let callers = Callers { exported: Arc::new(exported.clone()), ..Callers::default() };
+        stranded(inputs, &callers, &set(&all), &[new], now).iter().map(ToString::to_string).collect()
     }
 
     #[track_caller]

@@ -16,11 +16,13 @@ use axum::extract::{Path, Query, State};
 use axum::routing::get;
 use axum::{Json, Router};
 use portolan_core::policy::Refusal;
+use portolan_topology::plan::Plan;
 use serde_json::{Value, json};
 
 use self::cache::Cache;
 use self::lists::{Row, Search};
-use super::model::Extended;
+use super::model::{Explained, Extended, PlanBasis};
+use super::routes::{BackendShown, RuleShown};
 use super::words::plan::{because, because_of_path, caveats, tier};
 use super::{Admin, api};
 
@@ -83,27 +85,46 @@ fn with_age(mut answer: Value, age: Duration) -> Json<Value> {
     Json(answer)
 }
 
-/// The plan, with the same wording as `portolan explain`.
+/// The plan or the routes, with the same wording as `portolan explain`, and the service's traffic.
 async fn explain(State(dashboard): Shared, service: Path<String>, from: Query<api::From>) -> Answer {
-    let Json(Extended { base, extension }) = api::explain(State(dashboard.admin.clone()), service, from).await?;
-    let rows = base.plan.by_tier().into_iter().map(|planned| {
+    let admin = &dashboard.admin;
+    let Json(Extended { base, extension }) = api::explain(State(admin.clone()), service, from).await?;
+    let backend = |backend: &BackendShown| {
+        json!({
+            "share": backend.share,
+            "service": backend.plan.as_ref().map(|plan| &plan.service),
+            "about": backend.about(),
+            "rows": backend.plan.as_ref().map(|plan| rows(plan, &PlanBasis::default())).unwrap_or_default(),
+            "notes": backend.notes(),
+        })
+    };
+    let rule =
+        |it: &RuleShown| json!({"matches": it.matches, "backends": Vec::from_iter(it.backends.iter().map(backend))});
+    let is_routed = !extension.rules.is_empty();
+    Ok(Json(json!({
+        "port": base.port,
+        "demand": extension.demand,
+        "rows": rows(&base.plan, &extension),
+        "rules": Vec::from_iter(extension.rules.iter().map(rule)),
+        "flows": if is_routed { traffic::of_routes(admin, &base.service) } else { traffic::of_loads(&extension.loads) },
+        "measured": traffic::measured(&admin.loads.snapshot_of(&base.service))["flows"],
+        "notes": caveats(&Explained { routes: if is_routed { 0 } else { base.routes }, ..base.clone() }, &extension),
+    })))
+}
+
+fn rows(plan: &Plan, basis: &PlanBasis) -> Vec<Value> {
+    let rows = plan.by_tier().into_iter().map(|planned| {
         json!({
             "tier": tier(&planned.tier),
             "locality": planned.locality,
             "ready": planned.ready,
             "total": planned.total,
             "share": planned.share,
-            "because": because_of_path(&extension, &planned.locality, because(planned, &base.plan)),
-            "load": extension.loads.iter().find(|load| load.locality == planned.locality).map(|load| {
+            "because": because_of_path(basis, &planned.locality, because(planned, plan)),
+            "load": basis.loads.iter().find(|load| load.locality == planned.locality).map(|load| {
                 json!({"rate": load.requests_per_second, "utilization": load.utilization, "capacitySource": load.capacity_source})
             }),
         })
     });
-    Ok(Json(json!({
-        "port": base.port,
-        "demand": extension.demand,
-        "rows": Vec::from_iter(rows),
-        "notes": caveats(&base, &extension),
-        "flows": traffic::of_loads(&extension.loads),
-    })))
+    rows.collect()
 }

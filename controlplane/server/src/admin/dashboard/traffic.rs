@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use portolan_topology::names::{ClusterName, Locality};
+use portolan_topology::names::{ClusterName, Locality, ServiceId};
 use portolan_topology::plan::Load;
 use portolan_xds::lrs::store::LoadSnapshot;
 use serde_json::{Value, json};
@@ -68,6 +68,13 @@ pub(super) fn planned(admin: &Admin) -> Value {
     let traffic = planner.traffic(now, MAX_SERVICES);
     let flows = by_cluster(traffic.rates.iter().map(|((source, destination), rate)| (source, destination, *rate)));
     json!({"flows": flows, "omittedServices": traffic.omitted_services, "omittedDemand": traffic.omitted_demand})
+}
+
+/// The planned flows of a service and of the backends of its routes.
+pub(super) fn of_routes(admin: &Admin, service: &ServiceId) -> Value {
+    let (planner, now) = admin.catalog.planner();
+    let traffic = planner.traffic_of(service, now);
+    by_cluster(traffic.rates.iter().map(|((source, destination), rate)| (source, destination, *rate)))
 }
 
 /// The planned flows of one service.

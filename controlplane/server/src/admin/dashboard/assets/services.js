@@ -7,6 +7,7 @@ import { NONE, count, locality, percent, rate } from './format.js';
 import { groupings, matrix } from './matrix.js';
 import { serviceLink } from './page.js';
 
+/** @import { Child } from './dom.js' */
 /** @import { Locality } from './format.js' */
 /** @import { Flow } from './matrix.js' */
 /** @import { Page } from './page.js' */
@@ -24,6 +25,10 @@ import { serviceLink } from './page.js';
  * @property {{rate: number, utilization: number | null, capacitySource: string | null} | null} load
  */
 
+/** @typedef {{share: number, about: string, rows: Destination[], notes: string[]}} Backend */
+/** @typedef {{matches: string, backends: Backend[]}} Rule */
+/** @typedef {[title: string, cell: (item: Destination) => Child, style?: 'number' | 'prose']} Column */
+
 /** @param {{ready: number, total: number}} endpoints */
 function readiness({ ready, total }) {
   const text = `${count(ready)}/${count(total)}`;
@@ -32,6 +37,41 @@ function readiness({ ready, total }) {
 
 /** @param {number | null | undefined} value */
 const utilization = (value) => (value && value > 1 ? badge('bad', percent(value)) : percent(value));
+
+/** @type {Column[]} */
+const LOAD = [
+  ['Load, all clients', (it) => rate(it.load?.rate), 'number'],
+  ['Utilization', ({ load }) => load?.capacitySource ? [utilization(load.utilization), ' ', muted(load.capacitySource)] : NONE, 'number'],
+];
+
+/**
+ * @param {string} label
+ * @param {Destination[]} rows
+ * @param {Column[]} more
+ */
+const destinations = (label, rows, more) => table(label, rows, [
+  ['Tier', (it) => muted(it.tier)],
+  ['Destination', (it) => locality(it.locality)],
+  ['Share', (it) => h('span', { class: 'share' }, h('b', {}, percent(it.share)), bar(it.share))],
+  ['Ready', readiness, 'number'],
+  ...more,
+  ['Because', (it) => it.because, 'prose'],
+]);
+
+/**
+ * A rule's split, with the plan of each backend.
+ * @param {Rule} shown
+ * @param {number} index
+ */
+const rule = ({ matches, backends }, index) => [
+  h('h3', { class: 'foot' }, `Rule ${index + 1}: ${matches}`),
+  backends.length === 0 && notes(['100% fail: no backend has a weight']),
+  backends.map((it) => [
+    h('p', { class: 'foot' }, h('b', {}, percent(it.share)), ` ${it.about}`),
+    it.rows.length > 0 && destinations(`Rule ${index + 1}: plan of calls ${it.about}`, it.rows, []),
+    notes(it.notes),
+  ]),
+];
 
 /** @param {Page} page */
 export function services(page) {
@@ -47,7 +87,7 @@ export function services(page) {
 /** @param {Page} page */
 export function service(page) {
   const name = page.get('name');
-  /** @type {Feed<{port: number, demand: number | null, rows: Destination[], notes: string[], flows: Flow[]}>} */
+  /** @type {Feed<{port: number, demand: number | null, rows: Destination[], rules: Rule[], notes: string[], flows: Flow[], measured: Flow[]}>} */
   const feed = new Feed(page.signal, 2000);
   const load = () => {
     const [zone, cluster] = from.select.value.split('/');
@@ -57,19 +97,13 @@ export function service(page) {
   const grouping = page.select('Group by', 'by', groupings(page.overview), () => feed.dispatchEvent(new Event('change')));
   load();
   const plan = () => feed.data && [
-    table('Plan', feed.data.rows, [
-      ['Tier', (it) => muted(it.tier)],
-      ['Destination', (it) => locality(it.locality)],
-      ['Share', (it) => h('span', { class: 'share' }, h('b', {}, percent(it.share)), bar(it.share))],
-      ['Ready', readiness, 'number'],
-      ['Load, all clients', (it) => rate(it.load?.rate), 'number'],
-      ['Utilization', ({ load }) => load?.capacitySource ? [utilization(load.utilization), ' ', muted(load.capacitySource)] : NONE, 'number'],
-      ['Because', (it) => it.because, 'prose'],
-    ]),
+    feed.data.rules.length > 0 ? feed.data.rules.map(rule) : destinations('Plan', feed.data.rows, LOAD),
     notes(feed.data.notes),
-    h('p', { class: 'foot' }, muted(`Port ${feed.data.port}. Demand from this zone: ${feed.data.demand === null ? 'not reported' : rate(feed.data.demand)}.`)),
+    h('p', { class: 'foot' }, muted(`Port ${feed.data.port}.`,
+      feed.data.rules.length === 0 && ` Demand from this zone: ${feed.data.demand === null ? 'not reported' : rate(feed.data.demand)}.`)),
   ];
   const traffic = () => feed.data && matrix(page.overview, [
+    { kind: 'measured', about: "What this replica's clients reported in the last 10 s, including routed calls.", flows: feed.data.measured },
     { kind: 'planned', about: "Where the planner sends each cluster's demand, once ramps have ended.", flows: feed.data.flows },
   ], grouping.select.value);
   return [

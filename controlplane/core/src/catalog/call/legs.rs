@@ -3,8 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use jiff::Timestamp;
 use portolan_topology::names::{Locality, ServiceId};
+use portolan_topology::policy::model::{Effective, PolicySet};
 
+use crate::catalog::LiveCatalog;
 use crate::catalog::call::{self, Leg};
 use crate::catalog::core::Core;
 use crate::catalog::model::Served;
@@ -14,7 +17,7 @@ use crate::catalog::served::{NameScope, PortRef, Query};
 
 /// The legs of this cluster's routes under federated names. Other clusters are taken to have the same routes.
 #[derive(Default)]
-pub(super) struct Legs {
+pub(in crate::catalog) struct Legs {
     by_backend: BTreeMap<ServiceId, BTreeSet<Leg>>,
     /// By stable leg, the legs that follow it.
     canaries: BTreeMap<Leg, BTreeSet<Leg>>,
@@ -22,8 +25,9 @@ pub(super) struct Legs {
 
 impl Legs {
     /// Resolves the rules that concern one of `services`, or all rules if there is none.
-    pub(super) fn new(planner: &Planner, client: &Locality, services: &[ServiceId], now: Duration) -> Self {
+    pub(in crate::catalog) fn new(planner: &Planner, client: &Locality, services: &[ServiceId], now: Duration) -> Self {
         let (core, mut legs) = (Core::of(planner.clone()), Self::default());
+        let services = BTreeSet::from_iter(services);
         for (id, (port, backends)) in planner.routes.iter().flat_map(|(id, all)| all.iter().map(move |it| (id, it))) {
             let mut named = backends.iter().filter_map(|it| Some(&it.backend.as_ref()?.0.service)).chain([id]);
             if !services.is_empty() && !named.any(|service| services.contains(service)) {
@@ -45,16 +49,22 @@ impl Legs {
     }
 
     /// The services that routes lead to.
-    pub(super) fn backends(&self) -> impl Iterator<Item = &ServiceId> {
+    pub(in crate::catalog) fn backends(&self) -> impl Iterator<Item = &ServiceId> {
         self.by_backend.keys()
     }
 
-    pub(super) fn canaries_of(&self, stable: &Leg) -> impl Iterator<Item = &Leg> {
+    pub(in crate::catalog) fn canaries_of(&self, stable: &Leg) -> impl Iterator<Item = &Leg> {
         self.canaries.get(stable).into_iter().flatten()
     }
 
     /// Every leg that leads to `id`. A backend is called by its own name only if it is `dialed`.
-    pub(super) fn of(&self, planner: &Planner, id: &ServiceId, client: &Locality, dialed: bool) -> Vec<Leg> {
+    pub(in crate::catalog) fn of(
+        &self,
+        planner: &Planner,
+        id: &ServiceId,
+        client: &Locality,
+        dialed: bool,
+    ) -> Vec<Leg> {
         let mut legs: Vec<Leg> = self.by_backend.get(id).into_iter().flatten().cloned().collect();
         if dialed || legs.is_empty() {
             let all = numbers(planner, id);
@@ -66,6 +76,51 @@ impl Legs {
             legs.extend(ports.into_iter().map(|port| Leg { query: federated(id, port, client), routed: None }));
         }
         legs
+    }
+}
+
+/// One way in which the backend of a route is called.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Way {
+    pub(crate) dialed: ServiceId,
+    /// The service whose plan the calls follow: the backend, or the stable one for a canary.
+    pub(crate) planned: ServiceId,
+}
+
+impl Way {
+    /// The policy of these calls, for the port of the planned service that has this name.
+    pub(crate) fn policy(&self, set: &PolicySet, port: Option<&str>, at: Timestamp) -> Effective {
+        if self.dialed == self.planned {
+            set.effective(&self.planned, port, at)
+        } else {
+            set.inherited((&self.planned, port), (&self.dialed, None), at)
+        }
+    }
+}
+
+/// The ways in which the backends of routes are called.
+#[derive(Debug, Default)]
+pub(crate) struct Ways(pub(crate) BTreeMap<ServiceId, BTreeSet<Way>>);
+
+impl Ways {
+    /// Any other service is called by its own name.
+    pub(crate) fn of(&self, service: &ServiceId) -> Vec<Way> {
+        let own = || vec![Way { dialed: service.clone(), planned: service.clone() }];
+        self.0.get(service).map_or_else(own, |ways| ways.iter().cloned().collect())
+    }
+}
+
+impl LiveCatalog {
+    /// Resolves all routes, on a snapshot.
+    pub(crate) fn ways(&self) -> Ways {
+        let (planner, now) = self.planner();
+        let Some(client) = planner.inputs.topology.locality(&planner.inputs.cluster, None) else {
+            return Ways::default();
+        };
+        let legs = Legs::new(&planner, &client, &[], now);
+        let way = |leg: Leg| Way { dialed: leg.dialed().clone(), planned: leg.stable().unwrap_or(leg).query.service };
+        let ways = |id| legs.of(&planner, id, &client, self.is_dialed(id)).into_iter().map(way).collect();
+        Ways(legs.backends().map(|id| (id.clone(), ways(id))).collect())
     }
 }
 
