@@ -20,6 +20,7 @@ mod overrides;
 mod policy;
 mod problems;
 mod recovery;
+pub(crate) mod remote_routes;
 #[doc(hidden)]
 pub mod routes;
 mod show;

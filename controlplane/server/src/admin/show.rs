@@ -30,8 +30,11 @@ pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
 impl Admin {
     pub(super) fn status(&self) -> Extended<Status> {
         let Extended { mut base, mut extension } = self.summary();
-        extension.service_notes = notes::all(&self.catalog.snapshot(), &self.xds.services().details());
-        for (service, note) in self.feedback.outflows.borrow().iter() {
+        let inputs = self.catalog.snapshot();
+        extension.service_notes = notes::all(&inputs, &self.xds.services().details());
+        let remote_routes = self.remote_route_notes(&inputs);
+        drop(inputs);
+        for (service, note) in self.feedback.outflows.borrow().iter().chain(&remote_routes) {
             extension.service_notes.entry(service.clone()).or_default().push(note.clone());
         }
         let (usages, gateways) = (self.catalog.usages(), self.gateways.borrow().clone());
@@ -120,7 +123,10 @@ impl Admin {
     }
 
     pub(super) fn notes(&self, service: &ServiceId) -> Vec<String> {
-        notes::of(&self.catalog.snapshot_of(service), &self.xds.services().details(), service)
+        let inputs = self.catalog.snapshot_of(service);
+        let mut notes = notes::of(&inputs, &self.xds.services().details(), service);
+        notes.extend(self.remote_route_note(&inputs, service));
+        notes
     }
 
     fn certificate(&self) -> CertificateShown {

@@ -138,6 +138,7 @@ pub(super) struct Pipeline {
     pub(super) loads: Arc<LoadStore>,
     pub(super) drain_meter: Arc<DrainMeter>,
     _drain_task: AbortOnDropHandle<()>,
+    _routes_task: AbortOnDropHandle<()>,
     pub(super) forbidden: Forbidden,
     pub(super) tasks: Tasks,
     /// The endpoint lists that ServiceImports need.
@@ -238,6 +239,7 @@ impl Pipeline {
         let (measured, measurements) = watch::channel(Arc::default());
         let measuring =
             crate::drains::run(cluster.clone(), federation.clone(), drain_meter.clone(), last_run, measured);
+        let routes = crate::admin::remote_routes::gossip(federation.exchange().clone(), xds.services().diverted());
         let policy = PolicyService {
             measurements,
             cluster: cluster.clone(),
@@ -268,6 +270,7 @@ impl Pipeline {
             loads,
             drain_meter,
             _drain_task: tasks::spawn("drain meter", measuring),
+            _routes_task: tasks::spawn("route gossip", routes),
             forbidden,
             tasks: Tasks::current(),
             imported,

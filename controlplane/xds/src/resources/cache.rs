@@ -7,7 +7,7 @@
 #[doc(hidden)]
 pub mod unserved;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::future::poll_fn;
 use std::ops::Bound;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,7 +15,7 @@ use std::sync::{Arc, Weak};
 use std::task::Poll;
 
 use parking_lot::Mutex;
-use portolan_core::catalog::call::{self, Leg, Part};
+use portolan_core::catalog::call::{self, Leg, Part, RouteTable};
 use portolan_core::catalog::details::Details;
 use portolan_core::catalog::model::{Answers, Served};
 use portolan_core::catalog::served::{Catalog, Query};
@@ -68,6 +68,7 @@ struct Shared {
     topics: Mutex<HashMap<Leg, Arc<Topic>>>,
     suspects: unserved::Suspects,
     routes: Mutex<RoutesKnown>,
+    diverted: watch::Sender<BTreeSet<ServiceId>>,
     /// The cluster's DNS domain.
     domain: Mutex<Arc<str>>,
     details: Mutex<Arc<Details>>,
@@ -200,6 +201,7 @@ impl ResourceCache {
             topics: Mutex::default(),
             suspects: unserved::Suspects::default(),
             routes: Mutex::new(RoutesKnown::Of(None, BTreeMap::new())),
+            diverted: watch::Sender::default(),
             domain: Mutex::new("cluster.local".into()),
             details: Mutex::default(),
             encodes: AtomicU64::new(0),
@@ -256,8 +258,20 @@ impl ResourceCache {
     pub fn replace_routes(&self, cluster: &ClusterName, routes: BTreeMap<ServiceId, Arc<ServiceRoutes>>) {
         let rule = |route: &ServiceRoute| (route.attachment.port, route.backends());
         let table = routes.iter().map(|(service, it)| (service.clone(), it.routes.iter().map(rule).collect()));
-        self.shared.catalog.set_routes(table.collect());
+        let table: RouteTable = table.collect();
+        let diverted = table.iter().filter(|(service, rules)| {
+            let mut backends = rules.iter().flat_map(|(_, backends)| backends).filter_map(|it| it.backend.as_ref());
+            backends.any(|(backend, _)| backend.service != **service)
+        });
+        self.shared.diverted.send_replace(diverted.map(|(service, _)| service.clone()).collect());
+        self.shared.catalog.set_routes(table);
         self.shared.reroute(RoutesKnown::Of(Some(cluster.clone()), routes));
+    }
+
+    /// The services whose routes lead to other services.
+    #[doc(hidden)]
+    pub fn diverted(&self) -> watch::Receiver<BTreeSet<ServiceId>> {
+        self.shared.diverted.subscribe()
     }
 
     /// The routes of a service, as served to the local cluster's clients.
