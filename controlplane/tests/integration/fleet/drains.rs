@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use portolan_federation::tls::{KEEPALIVE, KEEPALIVE_TIMEOUT};
 use portolan_topology::view::Liveness;
 use serde_json::{Value, json};
 
@@ -76,6 +77,31 @@ fn a_client_without_load_reports_is_named() {
     let mut fleet = Fleet::settled(62);
     drain(&mut fleet, 100);
     becomes(&mut fleet, "b", "Unknown NotMeasured: client-1 in a sends no load reports");
+}
+
+#[test]
+fn a_client_whose_reports_stop_is_named_until_it_reports_again() {
+    let mut fleet = Fleet::unwatched(65, &["a"]);
+    fleet.call("a", FEDERATED);
+    fleet.pass(Duration::from_secs(3));
+    fleet.partition("client-1", &["plane-a"]);
+    drain(&mut fleet, 100);
+    let wanted = "Unknown NotMeasured: client-1 in a stopped reporting while it had calls there";
+    becomes(&mut fleet, "b", wanted);
+    fleet.pass(KEEPALIVE + KEEPALIVE_TIMEOUT);
+    assert_eq!(status(&mut fleet, "b").1, wanted, "after its connection has timed out");
+    fleet.repair("client-1", &["plane-a"]);
+    becomes(&mut fleet, "b", "True Drained");
+}
+
+#[test]
+fn calls_to_a_second_port_count() {
+    let mut fleet = Fleet::unwatched(66, &["a"]);
+    fleet.call("a", FEDERATED);
+    fleet.call("a", "checkout.shop.svc.cluster.local:9090");
+    fleet.pass(Duration::from_secs(3));
+    drain(&mut fleet, 100);
+    turns(&mut fleet, "b", "False StillCalled: client-2 in a calls checkout.shop.svc.cluster.local:9090");
 }
 
 #[test]

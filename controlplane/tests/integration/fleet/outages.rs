@@ -35,3 +35,26 @@ fn errors_that_rise_and_a_missing_name_are_reported_by_every_replica() {
     fleet.pass(WITHIN);
     all_report(&mut fleet, &["cart.shop:8080 does not exist, and clients in a subscribe to it"]);
 }
+
+#[test]
+fn the_errors_of_a_canary_are_an_outage_and_move_nothing() {
+    let mut fleet = Fleet::unwatched(2, &["a"]);
+    let stable = fleet.call("a", "checkout.shop:8080");
+    let canary = fleet.call("a", "checkout.shop:9090@checkout.shop:8080+checkout.shop:8080");
+    fleet.pass(Duration::from_secs(35));
+    let seen = [stable.seen(), canary.seen()];
+    canary.fail("us", 1.0);
+    fleet.pass(2 * WITHIN);
+    let status = fleet.get("a", "/api/v1/status");
+    let messages = status["problems"].as_array().into_iter().flatten().map(|it| it["message"].as_str().unwrap());
+    assert_eq!(
+        Vec::from_iter(messages),
+        [
+            "checkout.shop:8080 fails 50% of its calls, up from 0%",
+            "checkout.shop:9090 fails 100% of its calls, up from 0%"
+        ]
+    );
+    for (caller, seen) in [stable, canary].into_iter().zip(seen) {
+        assert!(caller.shares_since(seen, "us").into_iter().all(|share| share == 1.0));
+    }
+}

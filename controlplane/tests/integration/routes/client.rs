@@ -1,21 +1,26 @@
 //! A client that follows routes to clusters and endpoints, and works out where its calls would go.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use envoy_types::pb::envoy::config::cluster::v3::Cluster;
 use envoy_types::pb::envoy::config::core::v3::address::Address;
 use envoy_types::pb::envoy::config::core::v3::{HealthStatus, Locality, Node};
 use envoy_types::pb::envoy::config::endpoint::v3::lb_endpoint::HostIdentifier;
-use envoy_types::pb::envoy::config::endpoint::v3::{ClusterLoadAssignment, LbEndpoint, LocalityLbEndpoints};
+use envoy_types::pb::envoy::config::endpoint::v3::{
+    ClusterLoadAssignment, ClusterStats, LbEndpoint, LocalityLbEndpoints, UpstreamLocalityStats,
+};
 use envoy_types::pb::envoy::config::route::v3::route::Action;
 use envoy_types::pb::envoy::config::route::v3::route_action::ClusterSpecifier;
 use envoy_types::pb::envoy::config::route::v3::{RouteAction, RouteConfiguration};
 use envoy_types::pb::envoy::service::discovery::v3::aggregated_discovery_service_client::AggregatedDiscoveryServiceClient;
 use envoy_types::pb::envoy::service::discovery::v3::{DiscoveryRequest, DiscoveryResponse};
+use envoy_types::pb::envoy::service::load_stats::v3::LoadStatsRequest;
+use envoy_types::pb::envoy::service::load_stats::v3::load_reporting_service_client::LoadReportingServiceClient;
 use portolan_controlplane::Running;
 use portolan_controlplane::resources::Kind;
 use prost::Message;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::Streaming;
 
@@ -103,6 +108,55 @@ impl Client {
         }
     }
 
+    /// Reports 100 calls a second for each rule, until the result is dropped. That sets the streams which are open in `e1`.
+    pub(super) async fn call(mut self, running: &Running, open: u64) -> watch::Sender<u64> {
+        self.until("endpoints", |client| client.calls().is_some_and(|calls| !calls.is_empty())).await;
+        let address = format!("http://{}", running.addresses().xds);
+        let mut service = LoadReportingServiceClient::connect(address).await.unwrap();
+        let ((reports, outgoing), (sender, open)) = (mpsc::unbounded_channel(), watch::channel(open));
+        reports.send(LoadStatsRequest { node: Some(self.node.clone()), cluster_stats: Vec::new() }).unwrap();
+        let stream = service.stream_load_stats(UnboundedReceiverStream::new(outgoing)).await.unwrap();
+        tokio::spawn(async move {
+            let (_stream, mut seconds) = (stream, tokio::time::interval(Duration::from_secs(1)));
+            while open.has_changed().is_ok() {
+                tokio::select! {
+                    Ok(Some(response)) = self.responses.message() => self.take(response),
+                    _ = seconds.tick() => {
+                        let cluster_stats = self.second(*open.borrow());
+                        // The control plane may stop first.
+                        let _ = reports.send(LoadStatsRequest { node: None, cluster_stats });
+                    }
+                }
+            }
+        });
+        sender
+    }
+
+    /// The load report of one second.
+    fn second(&self, open: u64) -> Vec<ClusterStats> {
+        let mut all = Vec::new();
+        for clusters in self.rules.iter().map(split) {
+            let sum: f64 = clusters.iter().map(|(_, weight)| weight).sum();
+            for (cluster_name, weight) in clusters {
+                let Some(assignment) = self.assignments.get(&cluster_name) else { continue };
+                let calls = in_use(assignment)
+                    .into_iter()
+                    .map(|(it, share)| (it.locality.clone(), (100.0 * share * weight / sum).round() as u64, 0));
+                let home = Locality { region: "east".into(), zone: "e1".into(), sub_zone: super::EAST.into() };
+                let stats = calls.chain([(Some(home), 0, open)]).filter(|(_, calls, open)| calls + open > 0);
+                let stats = stats.map(|(locality, calls, open)| UpstreamLocalityStats {
+                    locality,
+                    total_issued_requests: calls,
+                    total_successful_requests: calls,
+                    total_requests_in_progress: open,
+                    ..Default::default()
+                });
+                all.push(ClusterStats { cluster_name, upstream_locality_stats: stats.collect(), ..Default::default() });
+            }
+        }
+        all
+    }
+
     /// `None` while an assignment is missing.
     fn calls(&self) -> Option<Vec<String>> {
         let of_rule = |rule| {
@@ -138,21 +192,27 @@ fn split(rule: &RouteAction) -> Vec<(String, f64)> {
     }
 }
 
-/// The share of each healthy pod in the first priority that has any.
-fn destinations(assignment: &ClusterLoadAssignment) -> Vec<(String, f64)> {
-    let healthy = |locality: &LocalityLbEndpoints| -> Vec<String> {
-        locality.lb_endpoints.iter().filter(|it| it.health_status() == HealthStatus::Healthy).map(pod).collect()
-    };
+fn healthy(locality: &LocalityLbEndpoints) -> Vec<String> {
+    locality.lb_endpoints.iter().filter(|it| it.health_status() == HealthStatus::Healthy).map(pod).collect()
+}
+
+/// The share of each locality in the first priority that has a healthy pod.
+fn in_use(assignment: &ClusterLoadAssignment) -> Vec<(&LocalityLbEndpoints, f64)> {
     let usable = || assignment.endpoints.iter().filter(|locality| !healthy(locality).is_empty());
-    let Some(first) = usable().map(|locality| locality.priority).min() else { return vec![("fail".to_owned(), 1.0)] };
-    let used = || usable().filter(|locality| locality.priority == first);
+    let first = usable().map(|locality| locality.priority).min();
+    let used = || usable().filter(|locality| Some(locality.priority) == first);
     let weight = |locality: &LocalityLbEndpoints| f64::from(locality.load_balancing_weight.unwrap().value);
     let sum: f64 = used().map(weight).sum();
-    let shares = used().flat_map(|locality| {
-        let share = weight(locality) / sum / healthy(locality).len() as f64;
+    used().map(|locality| (locality, weight(locality) / sum)).collect()
+}
+
+/// The share of each pod.
+fn destinations(assignment: &ClusterLoadAssignment) -> Vec<(String, f64)> {
+    let shares = Vec::from_iter(in_use(assignment).into_iter().flat_map(|(locality, share)| {
+        let share = share / healthy(locality).len() as f64;
         healthy(locality).into_iter().map(move |pod| (pod, share))
-    });
-    shares.collect()
+    }));
+    if shares.is_empty() { vec![("fail".to_owned(), 1.0)] } else { shares }
 }
 
 fn pod(endpoint: &LbEndpoint) -> String {

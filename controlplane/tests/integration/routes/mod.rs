@@ -3,8 +3,15 @@
 //! A pod is the last byte of its address: 1x is east's stable version, 2x east's canary, 3x and 4x the same in west.
 
 mod client;
+mod reported;
+
+use std::sync::Arc;
 
 use portolan_controlplane::Running;
+use portolan_federation::disk::MemoryDisk;
+use portolan_federation::net::TokioNet;
+use rand::SeedableRng as _;
+use rand::rngs::StdRng;
 use serde_json::Value;
 use tokio::process::Command;
 
@@ -74,7 +81,10 @@ impl Release {
         let mut site = Site::new().await;
         services(&site, EAST, east);
         services(&site, WEST, west);
-        let (east, _west) = (site.start(EAST).await, site.start(WEST).await);
+        let east = site.start(EAST).await;
+        // With east's seed, west would draw the same Raft ID, and never join.
+        let (disk, rng) = (Arc::new(MemoryDisk::default()), StdRng::seed_from_u64(8));
+        let _west = portolan_controlplane::start(site.config(WEST), Arc::new(TokioNet), disk, rng).await.unwrap();
         let is_whole = async || {
             let status = get_json(&east, "/api/v1/status").await;
             status["policy"]["leader"].is_string() && status["clusters"][1]["ready"].as_u64() > Some(0)
@@ -84,6 +94,10 @@ impl Release {
     }
 
     fn route(&self, rules: &[&str]) {
+        self.route_in(EAST, rules);
+    }
+
+    fn route_in(&self, cluster: &str, rules: &[&str]) {
         let text = format!(
             "apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute
@@ -91,14 +105,18 @@ metadata: {{name: cart, namespace: shop}}
 spec: {{parentRefs: [{{group: core, kind: Service, name: cart, port: 8080}}], rules: [{{{}}}]}}",
             rules.join("}, {")
         );
-        write(&self.site, "east-a/route.yaml", &text);
+        write(&self.site, &format!("{cluster}/route.yaml"), &text);
+    }
+
+    async fn command(&self, line: &str) -> Ran {
+        let mut command = Command::new(PROGRAM);
+        command.args(line.split(' ')).current_dir(self.site.path(""));
+        Ran::of(command.env("PORTOLAN_ADDRESS", self.east.addresses().admin.to_string())).await
     }
 
     /// Runs a command that must succeed, and returns its output.
     async fn run(&self, line: &str) -> String {
-        let mut command = Command::new(PROGRAM);
-        command.args(line.split(' ')).current_dir(self.site.path(""));
-        let ran = Ran::of(command.env("PORTOLAN_ADDRESS", self.east.addresses().admin.to_string())).await;
+        let ran = self.command(line).await;
         assert_eq!(ran.status, 0, "{line}: {ran:?}");
         ran.out
     }
