@@ -51,9 +51,8 @@ impl Subject {
         format!("{}/{:x}", self.scope, xxh3_64(services.join(" ").as_bytes()))
     }
 
-    /// An unknown service may be any.
-    pub fn covers(&self, service: Option<&ServiceId>) -> bool {
-        self.services.as_ref().zip(service).is_none_or(|(all, service)| all.contains(service))
+    pub fn covers(&self, service: &ServiceId) -> bool {
+        self.services.as_ref().is_none_or(|all| all.contains(service))
     }
 }
 
@@ -78,6 +77,12 @@ pub struct Measurement {
 }
 
 impl Measurement {
+    /// Why the scope may have calls although none is counted.
+    pub fn doubts(&self) -> Option<String> {
+        let provisional = || self.provisional.then(|| "the measurement has just begun".to_owned());
+        Findings::message(&[&self.open, &self.unmeasured]).or_else(provisional)
+    }
+
     pub fn merge(&mut self, other: Self) {
         self.provisional |= other.provisional;
         self.total += other.total;

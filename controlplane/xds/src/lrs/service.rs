@@ -28,8 +28,8 @@ use super::drains::{DrainMeter, MeteredStream};
 use super::feed::{Feed, UTILIZATION};
 use super::identity::Identity;
 use super::known::Known;
-use super::store::{Calls, INTERVAL, LoadKey, LoadStore, MetricSum, Report, Reporter};
-use crate::resources::name::ResourceName;
+use super::store::{Calls, INTERVAL, LoadKey, LoadStore, MetricSum, Report, Reporter, SeriesKey};
+use crate::resources::name::{ResourceName, split_route};
 use crate::xds_common::Settings;
 use crate::xds_common::budget::Account;
 use crate::xds_common::counters::Counters;
@@ -47,7 +47,7 @@ const MAX_RATE: f64 = 10_000_000.0;
 const MAX_INTERVAL: Duration = Duration::from_secs(366 * 24 * 3600);
 /// ORCA allows a utilization above 1, but not this far.
 const MAX_UTILIZATION: f64 = 1000.0;
-/// A client that has sent no report for this long is making no calls.
+/// A client that has sent no report for this long is making no calls, or is cut off.
 const QUIET: Duration = Duration::from_millis(2500);
 
 /// The load reporting service of one control plane.
@@ -114,7 +114,9 @@ impl LoadReports {
     /// Processes a request. `None` means that none came for [`QUIET`]: gRPC sends no reports while it makes no calls.
     fn take(&self, client: &mut Client, request: Option<&LoadStatsRequest>) {
         let topology = self.topology.borrow().clone();
-        if let Some((metered, request)) = client.metered.as_ref().zip(request) {
+        if let Some(metered) = client.metered.as_mut().filter(|_| request.is_none()) {
+            metered.quiet();
+        } else if let Some((metered, request)) = client.metered.as_mut().zip(request) {
             let topology = &*topology;
             metered.report(request.cluster_stats.iter().flat_map(|stats| {
                 stats.upstream_locality_stats.iter().filter_map(move |it| {
@@ -140,6 +142,7 @@ impl LoadReports {
                 stats.upstream_locality_stats.iter().for_each(|_| self.store.drop_one());
                 continue;
             };
+            let dialed = split_route(&stats.cluster_name).map(|(_, routed)| routed.dialed);
             let dropped = stats.total_dropped_requests;
             let Some(interval) = interval(stats).filter(|interval| is_possible(dropped, *interval)) else {
                 self.store.count_invalid();
@@ -155,7 +158,9 @@ impl LoadReports {
                     LoadKey { service: name.service.clone(), source: source.clone(), upstream, endpoint: None }
                 });
                 // An existing series stays valid, so a service that disappears briefly keeps its demand.
-                let Some(key) = key.filter(|key| self.store.has(key) || known(&key.service)) else {
+                let key = key.map(|key| (key, dialed.as_ref().map(|it| it.service.clone())));
+                let is_known = |(key, dialed): &SeriesKey| dialed.iter().chain([&key.service]).all(&**known);
+                let Some((key, _)) = key.filter(|key| self.store.has(key) || is_known(key)) else {
                     self.store.drop_one();
                     continue;
                 };
@@ -169,7 +174,7 @@ impl LoadReports {
                 reports.push((key, report));
             }
             if !reports.is_empty() || (dropped > 0 && known(&name.service)) {
-                valid.push(Calls { name, interval, dropped, reports });
+                valid.push(Calls { name, dialed, interval, dropped, reports });
             }
         }
         valid
