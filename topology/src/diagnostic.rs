@@ -197,6 +197,11 @@ impl Source {
     /// Sorts `diagnostics` by position and gives each its excerpt, in one pass over the text.
     fn quote(&self, diagnostics: &mut [Diagnostic]) {
         diagnostics.sort_by_key(|diagnostic| diagnostic.span);
+        if let Some(first) = diagnostics.first_mut().filter(|first| first.severity == Severity::Error)
+            && let Some(number) = json_comment(&self.text)
+        {
+            let _ = write!(first.message, " (line {number} has a `//` comment, which JSON does not allow; remove it)");
+        }
         let mut lines = (1u32..).zip(self.text.lines());
         let (mut previous, mut current) = (None, lines.next());
         for diagnostic in diagnostics {
@@ -294,6 +299,31 @@ impl Report {
             None => Ok(self.warnings.into_iter().map(Warning).collect()),
         }
     }
+}
+
+/// The first line with a `//` comment, if `text` is JSON. The parser reads one as text, and may fail far from it.
+fn json_comment(text: &str) -> Option<u32> {
+    let first = text.lines().map(str::trim).find(|line| !line.is_empty() && !line.starts_with("//"))?;
+    let has_comment = |line: &str| {
+        let (mut quote, mut previous) = (None, ' ');
+        for (at, c) in line.char_indices() {
+            match (quote, c) {
+                (Some('"'), _) if previous == '\\' => {
+                    previous = ' ';
+                    continue;
+                }
+                (Some(open), _) if c == open => quote = None,
+                (None, '"' | '\'') => quote = Some(c),
+                (None, '#') => return false,
+                (None, '/') if line[at..].starts_with("//") && previous != ':' => return true,
+                _ => {}
+            }
+            previous = c;
+        }
+        false
+    };
+    let mut lines = (1..).zip(text.lines()).take_while(|_| first.starts_with(['{', '[']));
+    lines.find(|(_, line)| has_comment(line)).map(|(number, _)| number)
 }
 
 /// The name in `known` that `given` is most likely a misspelling of.

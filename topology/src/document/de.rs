@@ -145,6 +145,9 @@ impl<'a> NodeReader<'a> {
         match self.node.value {
             Value::Unsigned(value) if value <= most => Ok(Integer::Unsigned(value)),
             Value::Signed(value) if value >= least => Ok(Integer::Signed(value)),
+            Value::Float(value) if value.fract() == 0.0 => {
+                Err(self.wrong(format!("a whole number from {least} to {most}, without a decimal point or exponent")))
+            }
             _ => Err(self.wrong(format!("a whole number from {least} to {most}"))),
         }
     }

@@ -48,7 +48,7 @@ impl Value {
             Self::Bool(value) => format!("`{value}`"),
             Self::Signed(value) => format!("the number {value}"),
             Self::Unsigned(value) => format!("the number {value}"),
-            Self::Float(value) => format!("the number {value}"),
+            Self::Float(value) => format!("the number {value:?}"),
             Self::Text(text) if text.chars().count() > 60 => "a long text".to_owned(),
             Self::Text(text) => format!("the text `{text}`"),
             Self::List(_) => "a list".to_owned(),
