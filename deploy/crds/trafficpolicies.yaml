@@ -398,6 +398,13 @@ spec:
                     nullable: true
                     type: array
                 type: object
+              stayWithin:
+                description: Calls never leave the client's cluster, region or boundary. The strictest value of any policy applies.
+                enum:
+                - Cluster
+                - Region
+                - Boundary
+                type: string
               targetRefs:
                 description: The targets, in the policy's namespace.
                 items:

@@ -4,9 +4,9 @@ use std::cmp::Reverse;
 
 use super::spoilt;
 use crate::names::Locality;
-use crate::policy::model::StayWithin;
+use crate::policy::model::Effective;
 use crate::policy::{ActiveDrain, Capacity, EffectivePolicy};
-use crate::topology::{Cluster, FullTopology, Topology};
+use crate::topology::{Cluster, Topology};
 use crate::view::{Liveness, ServiceView};
 
 /// The largest rate, in requests per second. Larger values are bogus, and are clamped so that sums stay finite.
@@ -49,8 +49,8 @@ pub(super) struct World<'a> {
     pub(super) view: &'a ServiceView,
     pub(super) topology: &'a Topology,
     pub(super) policy: &'a EffectivePolicy,
-    /// The policy's `stayWithin`, with the topology that defines the boundaries.
-    pub(super) stay_within: Option<(StayWithin, &'a FullTopology)>,
+    /// The policy with all fields, if the caller has it.
+    pub(super) full_policy: Option<&'a Effective>,
     /// The localities that list an endpoint, sorted.
     pub(super) sites: Vec<Site<'a>>,
     /// The target utilization, above 0.
@@ -87,7 +87,7 @@ impl<'a> World<'a> {
                 failed,
             }
         });
-        Self { view, topology, policy, stay_within: None, sites: spoilt(sites.collect()), target }
+        Self { view, topology, policy, full_policy: None, sites: spoilt(sites.collect()), target }
     }
 }
 

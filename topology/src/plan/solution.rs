@@ -17,7 +17,7 @@ use crate::feedback::Feedback;
 use crate::names::Locality;
 use crate::policy::EffectivePolicy;
 use crate::policy::model::Effective;
-use crate::topology::{FullTopology, Topology};
+use crate::topology::Topology;
 use crate::view::{Liveness, ServiceView};
 
 /// Utilizations that differ by less than this are equal.
@@ -33,10 +33,10 @@ pub fn target(view: &ServiceView, client: &Locality, topology: &Topology, policy
     Solution::new(view, topology, policy, &Feedback::default()).plan(client)
 }
 
-/// Like [`target`], with all fields of the topology and the policy.
+/// Like [`target`], with all policy fields.
 #[doc(hidden)]
 #[must_use]
-pub fn full_target(view: &ServiceView, client: &Locality, topology: &FullTopology, policy: &Effective) -> Plan {
+pub fn full_target(view: &ServiceView, client: &Locality, topology: &Topology, policy: &Effective) -> Plan {
     Solution::full(view, topology, policy, &Feedback::default()).plan(client)
 }
 
@@ -94,18 +94,13 @@ impl<'a> Solution<'a> {
         Self { world, layout, capacities, feedback, cluster_local: None, solved: OnceLock::new() }
     }
 
-    /// Like [`Solution::new`], with all fields of the topology and the policy. Clusters that `stayWithin` excludes appear
-    /// nowhere in a plan, because the released [`OmittedBecause`](super::OmittedBecause) cannot name that reason.
+    /// Like [`Solution::new`], with all policy fields. Clusters that `stayWithin` excludes appear nowhere in a plan,
+    /// because the released [`OmittedBecause`](super::OmittedBecause) cannot name that reason.
     #[doc(hidden)]
     #[must_use]
-    pub fn full(
-        view: &'a ServiceView,
-        topology: &'a FullTopology,
-        policy: &'a Effective,
-        feedback: &'a Feedback,
-    ) -> Self {
+    pub fn full(view: &'a ServiceView, topology: &'a Topology, policy: &'a Effective, feedback: &'a Feedback) -> Self {
         let mut solution = Self::new(view, topology, policy, feedback);
-        solution.world.stay_within = policy.stay_within.map(|scope| (scope, topology));
+        solution.world.full_policy = Some(policy);
         solution
     }
 

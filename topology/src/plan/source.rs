@@ -50,7 +50,7 @@ impl Source {
         demand: Option<f64>,
         cluster_local: bool,
     ) -> Self {
-        let mut failover_order = layout.failover_order(world, locality);
+        let mut failover_order = layout.failover_order(world, locality, cluster_local);
         if cluster_local {
             failover_order.tiers =
                 only(&failover_order.tiers, |site| world.sites[site].locality.cluster == locality.cluster);

@@ -185,7 +185,8 @@ impl<'a> Layout<'a> {
         Self { units, access, regions, networks, charts }
     }
 
-    pub(super) fn failover_order(&self, world: &World<'_>, client: &Locality) -> FailoverOrder {
+    /// `cluster_local`: the calls have nowhere else to go, so they need no entry in `clusterWeights`.
+    pub(super) fn failover_order(&self, world: &World<'_>, client: &Locality, cluster_local: bool) -> FailoverOrder {
         let uncached = OnceLock::new();
         let chart = self.charts.get(&client.region).unwrap_or(&uncached);
         let chart = chart.get_or_init(|| self.chart(world, &client.region));
@@ -195,13 +196,14 @@ impl<'a> Layout<'a> {
         let mut groups: Vec<((Rank, usize), Group)> = Vec::new();
         let mut seen = Vec::with_capacity(world.sites.len());
         for (index, (site, access)) in world.sites.iter().zip(&self.access).enumerate() {
-            if world.stay_within.is_some_and(|(scope, topology)| !scope.allows(topology, client, site.locality)) {
+            if world.full_policy.is_some_and(|policy| !policy.stays_within(client, site.locality)) {
                 seen.push(None);
                 continue;
             }
             let direct = (network.is_some() && access.network == network) || site.locality.cluster == client.cluster;
             let (unit, weighted) = match (if direct { Some(access.direct) } else { access.gateway }, &access.policy) {
                 (Some(unit), Ok(weighted)) => (unit, weighted),
+                (Some(unit), Err(OmittedBecause::NotWeighted)) if cluster_local => (unit, &None),
                 (_, policy) => {
                     let because = policy.as_ref().err().cloned().unwrap_or(OmittedBecause::NoRoute);
                     omitted.insert(site.locality.cluster.clone(), because);

@@ -25,7 +25,7 @@ pub use traffic::*;
 #[doc(hidden)]
 pub mod model {
     pub use super::document::parse_model as parse;
-    pub use super::set::{PolicyObject, PolicySet, StoredPolicy, conflicts};
+    pub use super::set::{Loosened, PolicyObject, PolicySet, StoredPolicy, conflicts};
     pub use super::spec::{Effective, GATES, Gate, TrafficPolicy, TrafficPolicySpec};
     pub use super::stay_within::StayWithin;
 }

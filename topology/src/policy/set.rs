@@ -1,6 +1,7 @@
 //! All policy objects of the federation, as the Raft state machine holds them: a pure map with revisions.
 
 mod inherit;
+mod loosened;
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
@@ -8,6 +9,7 @@ use std::fmt;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
+pub use self::loosened::Loosened;
 use super::spec::{Effective, TrafficPolicy};
 use super::{Drain, TargetRef};
 use crate::names::{ClusterName, ServiceId};

@@ -3,7 +3,9 @@
 //! A new field is added here, to the reader and the writer in `document`, and to the Kubernetes definition. It is stored
 //! inside the spec, with `skip_serializing_if`, so that the bytes of a policy without it do not change.
 
+use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -11,8 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::stay_within::StayWithin;
 use super::{Capacity, Connection, EffectivePolicy, LoadBalancer, LocalityPolicy, OutlierDetection, Retry, TargetRef};
 use crate::feedback::{Mode, Modes};
-use crate::names::Locality;
-use crate::topology::FullTopology;
+use crate::names::RegionName;
 
 /// A TrafficPolicy.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -91,6 +92,8 @@ pub struct Effective {
     pub modes: Modes,
     /// The strictest `stayWithin` that any policy sets.
     pub stay_within: Option<StayWithin>,
+    /// The boundary of each region that is in one. [`Self::within`] sets it from the topology.
+    pub boundaries: Option<Arc<BTreeMap<RegionName, String>>>,
 }
 
 impl Effective {
@@ -115,17 +118,6 @@ impl Effective {
         self.path_health = spec.path_health.or(self.path_health);
         self.capacity_estimate = spec.capacity_estimate.or(self.capacity_estimate);
         self.restrict(spec.stay_within);
-    }
-
-    /// Applies `stay_within` unless a stricter value is in effect.
-    pub fn restrict(&mut self, stay_within: Option<StayWithin>) {
-        self.stay_within = self.stay_within.into_iter().chain(stay_within).min();
-    }
-
-    /// Whether `stayWithin` lets calls from `client` go to `destination`.
-    #[must_use]
-    pub fn stays_within(&self, topology: &FullTopology, client: &Locality, destination: &Locality) -> bool {
-        self.stay_within.is_none_or(|scope| scope.allows(topology, client, destination))
     }
 }
 

@@ -1,7 +1,10 @@
 //! `stayWithin`: how far from its client a call may go.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
+use super::spec::Effective;
 use crate::names::Locality;
 use crate::topology::FullTopology;
 
@@ -20,29 +23,58 @@ pub enum StayWithin {
 impl StayWithin {
     /// The peer feature of this field, and of the topology's `boundaries`.
     pub const FEATURE: &str = "stay-within";
+}
 
-    /// Whether calls from `client` may go to `destination`.
+impl Effective {
+    /// Applies `stay_within` unless a stricter value is in effect.
+    pub(super) fn restrict(&mut self, stay_within: Option<StayWithin>) {
+        self.stay_within = self.stay_within.into_iter().chain(stay_within).min();
+    }
+
+    /// Adds the boundaries of `topology`, if `stayWithin` needs them. Without them, `Boundary` means `Region`.
     #[must_use]
-    pub fn allows(self, topology: &FullTopology, client: &Locality, destination: &Locality) -> bool {
-        let boundary = |locality: &Locality| topology.boundaries.get(&locality.region);
-        match self {
-            Self::Cluster => client.cluster == destination.cluster,
-            _ if client.region == destination.region => true,
-            Self::Region => false,
-            Self::Boundary => boundary(client).is_some_and(|own| boundary(destination) == Some(own)),
+    pub fn within(mut self, topology: &FullTopology) -> Self {
+        if self.stay_within == Some(StayWithin::Boundary) {
+            self.boundaries = Some(Arc::new(topology.boundaries.clone()));
+        }
+        self
+    }
+
+    /// Whether both `allowedRegions` and `stayWithin` let calls from `client` go to `destination`.
+    #[must_use]
+    pub fn allows(&self, client: &Locality, destination: &Locality) -> bool {
+        self.locality.allowed_regions.as_ref().is_none_or(|allowed| allowed.contains(&destination.region))
+            && self.stays_within(client, destination)
+    }
+
+    /// Whether `stayWithin` lets calls from `client` go to `destination`.
+    #[must_use]
+    pub fn stays_within(&self, client: &Locality, destination: &Locality) -> bool {
+        match self.stay_within {
+            None => true,
+            Some(StayWithin::Cluster) => client.cluster == destination.cluster,
+            Some(_) if client.region == destination.region => true,
+            Some(StayWithin::Region) => false,
+            Some(StayWithin::Boundary) => {
+                self.boundary(client).is_some_and(|it| self.boundary(destination) == Some(it))
+            }
         }
     }
 
-    /// Where the calls of `client` stay, as a clause for `explain`.
+    /// Where `stayWithin` keeps the calls of `client`, as a clause for `explain`.
     #[must_use]
-    pub fn describe(self, topology: &FullTopology, client: &Locality) -> String {
-        let Locality { region, cluster, .. } = client;
-        let scope = match (self, topology.boundaries.get(region)) {
-            (Self::Cluster, _) => format!("cluster {cluster}"),
-            (Self::Region, _) => format!("region {region}"),
-            (Self::Boundary, Some(boundary)) => format!("boundary {boundary}"),
-            (Self::Boundary, None) => format!("region {region}, which is in no boundary"),
+    pub fn describe_stay(&self, client: &Locality) -> Option<String> {
+        let (Locality { region, cluster, .. }, value) = (client, self.stay_within?);
+        let scope = match (value, self.boundary(client)) {
+            (StayWithin::Cluster, _) => format!("cluster {cluster}"),
+            (StayWithin::Region, _) => format!("region {region}"),
+            (StayWithin::Boundary, Some(boundary)) => format!("boundary {boundary}"),
+            (StayWithin::Boundary, None) => format!("region {region}, which is in no boundary"),
         };
-        format!("`stayWithin: {self:?}` keeps these calls in {scope}")
+        Some(format!("`stayWithin: {value:?}` keeps these calls in {scope}"))
+    }
+
+    fn boundary(&self, locality: &Locality) -> Option<&String> {
+        self.boundaries.as_ref()?.get(&locality.region)
     }
 }

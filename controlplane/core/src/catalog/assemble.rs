@@ -271,7 +271,7 @@ mod tests {
 
     use portolan_federation::model::{Remote, RemoteList, RemoteService};
     use portolan_topology::policy::{ActiveDrain, EffectivePolicy};
-    use portolan_topology::topology::Topology;
+    use portolan_topology::topology::FullTopology;
 
     use super::*;
     use crate::catalog::model::intended;
@@ -315,7 +315,7 @@ spec:
         };
         Inputs {
             cluster: "own".parse().unwrap(),
-            topology: Arc::new(Topology::parse("topology.yaml", TOPOLOGY).unwrap().0),
+            topology: Arc::new(FullTopology::parse("topology.yaml", TOPOLOGY).unwrap().0),
             local: Arc::default(),
             remote: Arc::new(Remote { clusters: remotes.iter().map(cluster).collect(), lists: BTreeMap::new() }),
             policy: None,
@@ -364,7 +364,7 @@ spec:
             restore_over: Duration::ZERO,
         };
         let policy = EffectivePolicy { drains: vec![drain], ..EffectivePolicy::default() };
-        let (plan, _) = intended(&inputs(&[("two", "e2"), ("three", "e3")]), &key(80), &policy);
+        let (plan, _) = intended(&inputs(&[("two", "e2"), ("three", "e3")]), &key(80), &policy.into());
         let served: Vec<_> = plan.priorities[0].iter().map(|planned| planned.locality.cluster.as_str()).collect();
         assert_eq!(served, ["three"]);
     }

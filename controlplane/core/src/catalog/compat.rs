@@ -57,7 +57,7 @@ pub struct Streams {
 impl Inputs {
     fn without_policy(&self) -> model::Inputs {
         let Self { cluster, topology, local, remote, demand, gateways, .. } = self.clone();
-        model::Inputs { cluster, topology, local, remote, policy: None, demand, gateways }
+        model::Inputs { cluster, topology: Arc::new(topology.into()), local, remote, policy: None, demand, gateways }
     }
 }
 
@@ -65,7 +65,7 @@ impl Inputs {
 /// Both use the state known to this control plane.
 #[must_use]
 pub fn intended(inputs: &Inputs, key: &PlanKey, policy: &EffectivePolicy) -> (Plan, ServiceView) {
-    model::intended(&inputs.without_policy(), key, policy)
+    model::intended(&inputs.without_policy(), key, &policy.clone().into())
 }
 
 /// The name of `key`'s port in the nearest cluster that has it: the local cluster first, then the others by name.
@@ -91,7 +91,7 @@ impl Streams {
             }
             std::future::pending().await
         };
-        (model::Streams { topology, local, remote, policy, demand }, forward)
+        (model::Streams { topology, full_topology: None, local, remote, policy, demand }, forward)
     }
 }
 
@@ -124,7 +124,7 @@ impl LiveCatalog {
         let model::Inputs { cluster, topology, local, remote, policy, demand, gateways } = self.snapshot();
         Inputs {
             cluster,
-            topology,
+            topology: topology.base.clone(),
             local,
             remote,
             policy: policy.map(|set| Arc::new(set.released())),

@@ -15,8 +15,7 @@ use portolan_federation::model::Part;
 use portolan_topology::changes::{Selection, catch_up, differing};
 use portolan_topology::feedback::Modes;
 use portolan_topology::names::{ClusterName, Locality, ServiceId, ServicePort};
-use portolan_topology::plan::{Paced, Plan, pace_with, target};
-use portolan_topology::policy::EffectivePolicy;
+use portolan_topology::plan::{Paced, Plan, full_target, pace_with};
 use portolan_topology::policy::model::Effective;
 use portolan_topology::service::{Endpoint, LocalServices};
 use portolan_topology::view::{Liveness, ServiceView};
@@ -35,7 +34,7 @@ use super::model::{Served, ServedService};
 use super::observer::{Observer, Replanned};
 use super::planner::{Basis, Planner, Prepared};
 use super::plans::{Planned, Plans};
-use super::resolve::{FIRST_ANSWER, Meaning, SETTLE, all_reported, resolve};
+use super::resolve::{FIRST_ANSWER, Meaning, SETTLE, all_reported, lacks_policy, resolve};
 use super::served::{NameScope, Query};
 use super::standby_set::{self, StandbySet};
 use super::{policies, schedule};
@@ -162,6 +161,8 @@ pub(super) struct Core {
     pub(super) planner: Planner,
     started: Duration,
     settled: bool,
+    /// Whether answers are withheld; see [`Core::follow_policy`].
+    awaits_policy: bool,
     /// The wall-clock period for which the plans have the right Drains; see [`schedule::period`].
     period: Range<Duration>,
     /// When queries without subscribers are next removed.
@@ -194,6 +195,7 @@ impl Core {
             period: schedule::period(inputs.policy.as_deref(), now),
             plans: Plans::new(inputs.cluster.clone()),
             seen: Seen::new(&inputs.remote),
+            awaits_policy: lacks_policy(&inputs, false),
             planner: Planner::new(inputs, now),
             started: now,
             settled: false,
@@ -218,7 +220,7 @@ impl Core {
     /// A catalog without subscriptions, for previews of what `planner` would serve.
     pub(super) fn of(planner: Planner) -> Self {
         let inputs = Inputs { policy: None, ..planner.inputs.clone() };
-        Self { planner, ..Self::new(inputs, HashMap::new(), Duration::ZERO) }
+        Self { planner, awaits_policy: false, ..Self::new(inputs, HashMap::new(), Duration::ZERO) }
     }
 
     /// The planner's inputs.
@@ -242,8 +244,12 @@ impl Core {
     pub(super) fn take_settings(&mut self, new: Inputs, now: Duration) {
         let Inputs { topology, policy, demand, gateways, .. } = new;
         let old = self.inputs();
-        let moved = !Arc::ptr_eq(&old.topology, &topology) && old.topology != topology;
-        if moved || old.gateways != gateways || old.policy.is_some() != policy.is_some() {
+        let moved = !Arc::ptr_eq(&old.topology.base, &topology.base) && old.topology.base != topology.base;
+        if moved
+            || old.topology.boundaries != topology.boundaries
+            || old.gateways != gateways
+            || old.policy.is_some() != policy.is_some()
+        {
             self.queue_all(|_| true, now);
         }
         if !Arc::ptr_eq(&self.inputs().demand, &demand) {
@@ -260,6 +266,16 @@ impl Core {
         }
         let inputs = &mut self.planner.inputs;
         (inputs.topology, inputs.demand, inputs.gateways) = (topology, demand, gateways);
+        self.follow_policy(now);
+    }
+
+    /// A replica that starts without stored policy must not serve plans that break its restrictions, so it withholds
+    /// them until it has caught up. That needs other control planes, so the wait ends at `SETTLE`.
+    fn follow_policy(&mut self, now: Duration) {
+        let awaits = !self.settled && lacks_policy(self.inputs(), self.awaits_policy);
+        if std::mem::replace(&mut self.awaits_policy, awaits) != awaits {
+            self.queue_all(|_| true, now);
+        }
     }
 
     /// Applies the local services. Only those selected by `among` may have changed.
@@ -287,6 +303,7 @@ impl Core {
         if among.is_empty() {
             return;
         }
+        self.follow_policy(now);
         let new = self.inputs().remote.clone();
         for change in self.seen.update(&new, among) {
             match change {
@@ -401,6 +418,11 @@ impl Core {
     fn queue_due(&mut self, now: Duration) {
         self.plans.take_due(now).iter().for_each(|service| self.queue(service, Priority::Bulk, now));
         if !self.settled && now >= self.started + SETTLE {
+            if std::mem::take(&mut self.awaits_policy) {
+                tracing::warn!(
+                    "policy has not arrived after {SETTLE:?}; serving without its restrictions until it does"
+                );
+            }
             self.settled = true;
             self.queue_all(|_| true, now);
         }
@@ -536,6 +558,9 @@ impl Core {
     }
 
     fn resolve(&self, query: &Query, now: Duration) -> Meaning {
+        if self.awaits_policy && query.scope == NameScope::Federation {
+            return Meaning::NotYet;
+        }
         resolve(self.inputs(), query, now.saturating_sub(self.started))
     }
 
@@ -703,7 +728,9 @@ impl Core {
         };
         let settles_in = withheld_until.map(|until| until.saturating_sub(now)).filter(|left| !left.is_zero());
         let wake = due_in.into_iter().chain(*changes_in).chain(settles_in).min().map(|due_in| now + due_in);
-        let regions = assembled.view.localities.keys().chain(&assembled.waiting).map(|locality| &locality.region);
+        let allowed =
+            assembled.view.localities.keys().chain(&assembled.waiting).filter(|it| policy.allows(&key.client, it));
+        let regions = allowed.map(|locality| &locality.region);
         let further_regions = regions.filter(|region| !standby_set.contains(region)).collect::<BTreeSet<_>>().len();
         let everywhere = self.inputs().topology.regions.iter().all(|region| standby_set.contains(&region.name));
         Planned {
@@ -751,9 +778,9 @@ impl Core {
 /// The target plan, without ramps, for clients in any cluster under `policy`, and the view that it is computed from.
 /// Both use the state known to this control plane.
 #[must_use]
-pub fn intended(inputs: &Inputs, key: &PlanKey, policy: &EffectivePolicy) -> (Plan, ServiceView) {
+pub fn intended(inputs: &Inputs, key: &PlanKey, policy: &Effective) -> (Plan, ServiceView) {
     let view = assemble(inputs, key, Waiting::Counted).view;
-    (target(&view, &key.client, &inputs.topology, policy), view)
+    (full_target(&view, &key.client, &inputs.topology, &policy.clone().within(&inputs.topology)), view)
 }
 
 fn plan_key(call: &Call, port: u16) -> Key {

@@ -9,7 +9,7 @@ use portolan_topology::changes::{Change, Selection, changes, differing, put};
 use portolan_topology::names::{ClusterName, ServiceId, ServicePort, ZoneName};
 use portolan_topology::policy::model::PolicySet;
 use portolan_topology::service::{EndpointsByZone, LocalServices};
-use portolan_topology::topology::Topology;
+use portolan_topology::topology::FullTopology;
 use portolan_topology::view::Liveness;
 
 /// First attempts per second of a cluster's clients, by service and source zone.
@@ -21,7 +21,7 @@ pub struct Inputs {
     /// The local cluster.
     pub cluster: ClusterName,
     /// The topology in effect.
-    pub topology: Arc<Topology>,
+    pub topology: Arc<FullTopology>,
     /// The services discovered by the local source.
     pub local: Arc<LocalServices>,
     /// The state received from other clusters.

@@ -17,7 +17,7 @@ use portolan_topology::changes::Selection;
 use portolan_topology::names::{ClusterName, Locality, ServiceId, ServicePort};
 use portolan_topology::policy::model::PolicySet;
 use portolan_topology::service::{LocalService, LocalServices};
-use portolan_topology::topology::Topology;
+use portolan_topology::topology::{FullTopology, Topology};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -46,6 +46,8 @@ const SAVE_AFTER: Duration = Duration::from_secs(2);
 pub struct Streams {
     /// The topology in effect.
     pub topology: watch::Receiver<Arc<Topology>>,
+    /// The same with all fields, unless a program supplies it. It changes just before `topology` does.
+    pub full_topology: Option<watch::Receiver<Arc<FullTopology>>>,
     /// The services discovered by the local source.
     pub local: watch::Receiver<Arc<LocalServices>>,
     /// The state received from other clusters.
@@ -54,6 +56,13 @@ pub struct Streams {
     pub policy: watch::Receiver<Option<Arc<PolicySet>>>,
     /// The request rates of this cluster's clients.
     pub demand: watch::Receiver<Arc<Demand>>,
+}
+
+impl Streams {
+    fn full_topology(&self) -> Arc<FullTopology> {
+        let released = || Arc::new(self.topology.borrow().clone().into());
+        self.full_topology.as_ref().map_or_else(released, |full| full.borrow().clone())
+    }
 }
 
 /// The catalog of one control plane.
@@ -136,7 +145,7 @@ impl LiveCatalog {
         let mut last = logged(memory::load_services(disk.as_ref())).flatten();
         let inputs = Inputs {
             cluster: cluster.clone(),
-            topology: streams.topology.borrow().clone(),
+            topology: streams.full_topology(),
             local: completed(streams.local.borrow().clone(), &mut last),
             remote: streams.remote.borrow().clone(),
             policy: streams.policy.borrow().clone(),
@@ -346,9 +355,10 @@ impl LiveCatalog {
                 () = self.asked.notified() => {}
                 () = tokio::time::sleep_until(timer) => {}
             }
+            streams.topology.mark_unchanged();
             let settings = Inputs {
                 cluster: self.cluster.clone(),
-                topology: streams.topology.borrow_and_update().clone(),
+                topology: streams.full_topology(),
                 policy: streams.policy.borrow_and_update().clone(),
                 demand: streams.demand.borrow_and_update().clone(),
                 gateways: gateways.borrow_and_update().clone(),

@@ -8,12 +8,16 @@ use super::details::Details;
 use super::inputs::Inputs;
 use super::ports;
 
-/// The notes of every service that has any.
+/// The notes of every service that has any, including policies that loosen an inherited restriction.
 pub fn all(inputs: &Inputs, details: &Details) -> BTreeMap<ServiceId, Vec<String>> {
     let remote = inputs.others().flat_map(|cluster| cluster.services.keys());
     let services: BTreeSet<_> = inputs.local.services.keys().chain(details.services.keys()).chain(remote).collect();
     let notes = services.into_iter().map(|service| (service.clone(), of(inputs, details, service)));
-    notes.filter(|(_, notes)| !notes.is_empty()).collect()
+    let mut notes: BTreeMap<_, _> = notes.filter(|(_, notes)| !notes.is_empty()).collect();
+    for loosened in inputs.policy.iter().flat_map(|set| set.loosened()) {
+        notes.entry(loosened.service.clone()).or_default().push(loosened.to_string());
+    }
+    notes
 }
 
 pub fn of(inputs: &Inputs, details: &Details, service: &ServiceId) -> Vec<String> {

@@ -1,14 +1,14 @@
 //! Everything that plans are made from, and how it becomes the solver's input for one service port. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use portolan_topology::feedback::{Feedback, Limit, Mode, Modes};
 use portolan_topology::names::{ClusterName, Locality, ServiceId, ServicePort};
-use portolan_topology::plan::{Load, Plan, Solution, target};
-use portolan_topology::policy::Warmup;
+use portolan_topology::plan::{Load, Plan, Solution, full_target};
 use portolan_topology::policy::model::{Effective, PolicySet};
+use portolan_topology::policy::{Warmup, WeightedCluster};
 use portolan_topology::topology::Topology;
 
 use super::arrivals::Arrivals;
@@ -41,6 +41,8 @@ pub struct Basis {
     pub terminating: bool,
     /// How many regions have endpoints that are not served, because nearer ones are enough for a failover.
     pub further_regions: usize,
+    /// Where `stayWithin` keeps the calls, and the clusters that it leaves out, in words.
+    pub stay_within: Option<String>,
 }
 
 /// The planner's inputs. Without duplicate addresses, they are the same for all clients of one cluster.
@@ -62,7 +64,7 @@ pub(super) struct Prepared {
 
 impl Prepared {
     pub(super) fn solve<'a>(&'a self, topology: &'a Topology) -> Solution<'a> {
-        Solution::new(&self.assembled.view, topology, &self.policy, &self.feedback)
+        Solution::full(&self.assembled.view, topology, &self.policy, &self.feedback)
             .with_cluster_local(&self.local_demand)
     }
 
@@ -136,7 +138,8 @@ impl Planner {
         let mut policy = match dialed {
             None => self.policy(&key.service, port, now),
             Some(dialed) => self.inherited((&key.service, port), dialed, now),
-        };
+        }
+        .within(topology);
         let services = || [&key.service].into_iter().chain(dialed.map(|dialed| &dialed.service));
         // The local Service's warm-up annotation applies unless a policy sets `warmup`.
         let annotated = || self.inputs.local.services.get(&key.service)?.warmup;
@@ -159,10 +162,13 @@ impl Planner {
                 *demand.entry(source).or_default() += rate;
             }
             demand.retain(|source, _| source.cluster == key.client.cluster);
+            // These calls have nowhere else to go, so they need no entry in `clusterWeights`.
+            let is_own = |it: &WeightedCluster| it.cluster == key.client.cluster && it.weight > 0;
+            policy.locality.cluster_weights.take_if(|weights| !weights.iter().any(is_own));
         }
         let mut duplicates = Vec::new();
         if has_duplicates(&assembled.endpoints) {
-            let wanted = target(&assembled.view, &key.client, topology, &policy);
+            let wanted = full_target(&assembled.view, &key.client, topology, &policy);
             duplicates = keep_nearest(&mut assembled, &wanted);
         }
         let aged = policy.warmup.and_then(|warmup| self.arrivals.age(&assembled, &key.service_port(), &warmup, now));
@@ -216,7 +222,12 @@ impl Planner {
         let Prepared { assembled, policy, feedback, terminating, .. } = prepared;
         let limits = feedback.limits.get(&key.client).cloned().unwrap_or_default();
         let demand = assembled.view.demand.get(&key.client).copied();
-        Basis { modes: policy.modes, demand, loads, limits, terminating, further_regions }
+        let outside = assembled.view.localities.keys().filter(|it| !policy.stays_within(&key.client, it));
+        let outside = Vec::from_iter(BTreeSet::from_iter(outside.map(|it| it.cluster.as_str()))).join(", ");
+        let stay_within = policy
+            .describe_stay(&key.client)
+            .map(|kept| if outside.is_empty() { kept } else { format!("{kept}; left out: {outside}") });
+        Basis { modes: policy.modes, demand, loads, limits, terminating, further_regions, stay_within }
     }
 
     pub(super) fn usages(&self, now: Duration) -> Usages {

@@ -87,6 +87,13 @@ fn pick(ports: &[Port], wanted: &PortRef) -> Option<u16> {
     port.map(|port| port.number)
 }
 
+/// Whether another cluster reports policy while this replica has none, or is still `catching_up` from none. The report
+/// arrives before that cluster's endpoints, and a federation without policy has nothing to wait for.
+pub(super) fn lacks_policy(inputs: &Inputs, catching_up: bool) -> bool {
+    let own = inputs.policy.as_ref().map_or(0, |set| set.revision);
+    (own == 0 || catching_up) && inputs.others().any(|other| other.policy.is_some_and(|it| it.revision > own))
+}
+
 /// Whether every other cluster has sent its complete state, or has failed.
 pub(super) fn all_reported(inputs: &Inputs) -> bool {
     inputs.topology.clusters().all(|cluster| has_reported(inputs, &cluster.name))

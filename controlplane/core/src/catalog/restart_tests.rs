@@ -35,7 +35,7 @@ fn inputs() -> Inputs {
     };
     Inputs {
         cluster: "use1-a".parse().unwrap(),
-        topology: Arc::new(topology()),
+        topology: Arc::new(Arc::new(topology()).into()),
         local: Arc::new(LocalServices { synced: true, services: [(id, Arc::new(service))].into() }),
         remote: Arc::default(),
         policy: Some(Arc::default()),

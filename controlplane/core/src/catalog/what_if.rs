@@ -14,7 +14,7 @@ use std::time::Duration;
 use portolan_topology::names::{ClusterName, Locality, ServiceId};
 use portolan_topology::policy::model::PolicySet;
 use portolan_topology::service::LocalServices;
-use portolan_topology::topology::Topology;
+use portolan_topology::topology::FullTopology;
 use portolan_topology::view::Liveness;
 
 use self::cases::Change;
@@ -39,7 +39,7 @@ pub struct Question {
     /// Replaces the policy in effect.
     pub policy: Option<Arc<PolicySet>>,
     /// Replaces the topology in effect.
-    pub topology: Option<Arc<Topology>>,
+    pub topology: Option<Arc<FullTopology>>,
     /// The services to evaluate; empty for all.
     pub services: Vec<ServiceId>,
     /// Whether every service gets its localities and flows.

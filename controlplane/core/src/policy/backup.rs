@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use jiff::Timestamp;
+use portolan_federation::fleet::{Fleet, POLICY_RESTORE};
 use portolan_federation::policy::model::Change;
 use portolan_federation::policy::{Machine, Recovery};
 use portolan_topology::document::decode;
@@ -14,6 +15,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use super::difference::{self, Difference};
 use super::refusal::without_positions;
+use super::write::check_readable;
 use super::{PolicyService, Refusal, WriteOptions, Writer};
 
 /// The largest backup that is restored. The history in it is limited to 16 MiB.
@@ -89,6 +91,9 @@ impl PolicyService {
         self.check_writer()?;
         let file = options.file.as_deref().unwrap_or("body");
         let backup = body.map(read).transpose().map_err(|error| Refusal::invalid(format!("{file}: {error}")))?;
+        if let Some(backup) = &backup {
+            check_restorable(backup.policy(), Fleet::clone(&self.federation.fleet().borrow()))?;
+        }
         let current = self.raft().machine();
         let differences = backup.as_ref().map(|it| difference::between(current.policy(), it.policy()));
         let recovery = self.raft().recover(backup, options.dry_run).await?;
@@ -100,11 +105,19 @@ impl PolicyService {
     }
 }
 
+/// Rejects a field that a member of the new group would drop. A cluster that is not known to be able to join it must not
+/// block a recovery.
+fn check_restorable(set: &PolicySet, mut fleet: Fleet) -> Result<(), Refusal> {
+    fleet.lacking(POLICY_RESTORE).iter().for_each(|cluster| drop(fleet.clusters.remove(cluster)));
+    set.objects.values().try_for_each(|stored| check_readable(&stored.object, &fleet))
+}
+
 /// Parses and validates a backup file.
 fn read(bytes: &[u8]) -> Result<Arc<Machine>, String> {
     let invalid = |error| format!("not a complete policy backup ({error}); `portolan policy backup` writes one");
     let text = decode("backup", bytes).map_err(|errors| without_positions(&errors).to_string())?;
-    let backup: Backup = serde_json::from_str(&text).map_err(invalid)?;
+    let backup: Backup =
+        serde_json::from_str(&text).map_err(|error| surrounded(&text).unwrap_or_else(|| invalid(error)))?;
     if (backup.api_version.as_str(), backup.kind.as_str()) != (API_VERSION, KIND) {
         return Err(format!("expected apiVersion {API_VERSION} and kind {KIND}; was it taken with a newer version?"));
     }
@@ -121,6 +134,15 @@ fn read(bytes: &[u8]) -> Result<Arc<Machine>, String> {
         parsed.map_err(|errors| format!("{key:?} is invalid: {}", without_positions(&errors)))?;
     }
     Ok(backup.policy)
+}
+
+/// The error for a complete backup with other text around it, such as the messages of `kubectl exec`.
+fn surrounded(text: &str) -> Option<String> {
+    let start = if text.trim_start().starts_with('{') { text.find('{')? } else { text.find("\n{")? + 1 };
+    let mut values = serde_json::Deserializer::from_str(&text[start..]).into_iter::<Backup>();
+    values.next()?.ok()?;
+    let [first, last] = [start, start + values.byte_offset()].map(|at| text[..at].matches('\n').count() + 1);
+    Some(format!("there is other text around the backup, which is on lines {first} to {last}; remove that text"))
 }
 
 #[cfg(test)]
@@ -168,10 +190,28 @@ mod tests {
     }
 
     #[test]
+    fn a_restore_is_refused_if_a_cluster_that_joins_would_drop_a_field() {
+        use portolan_federation::fleet::{Build, ClusterStatus};
+        let text = "{apiVersion: portolan.dev/v1alpha1, kind: TrafficPolicy, metadata: {name: p, namespace: shop}, \
+                    spec: {targetRefs: [{kind: Namespace, name: shop}], stayWithin: Region}}";
+        let set = crate::policy::preview::with_objects(&PolicySet::default(), &parse("p", text, None).unwrap());
+        let mut fleet = Fleet::default();
+        fleet.clusters.insert("silent".parse().unwrap(), ClusterStatus::default());
+        check_restorable(&set, fleet.clone()).unwrap();
+        let (mut old, mut build) = (ClusterStatus::default(), Build::default());
+        build.features.insert(POLICY_RESTORE.to_owned());
+        old.build = Some(build);
+        fleet.clusters.insert("old".parse().unwrap(), old);
+        assert_eq!(check_restorable(&set, fleet).unwrap_err().details[1], ("clusters", ["old"].as_slice().into()));
+    }
+
+    #[test]
     fn a_damaged_backup_is_rejected_with_the_cause() {
         for (text, wanted) in [
             (BACKUP[..200].to_owned(), "at line 2 column"),
             ("kind: Drain".to_owned(), "not a complete policy backup"),
+            (format!("Defaulted container {{x}}\n{BACKUP}"), "other text around the backup, which is on lines 2 to 6"),
+            (format!("{BACKUP}\nBacked up r7\n"), "other text around the backup, which is on lines 1 to 5"),
             (BACKUP.replace("v1alpha1", "v2"), "newer version"),
             (BACKUP.replace("\"set\"", "\"Set\""), "missing field `set`"),
             (BACKUP.replace("Drain/x", "Drain/y"), "key or revision of \"Drain/y\""),

@@ -11,6 +11,7 @@ pub mod refusal;
 mod response;
 mod status;
 pub mod voters;
+mod warnings;
 mod write;
 
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use portolan_federation::Federation;
 use portolan_federation::policy::Policy;
 use portolan_topology::names::ClusterName;
 use portolan_topology::policy::DrainSpec;
+use portolan_topology::policy::model::{GATES, StayWithin};
 use portolan_topology::topology::Topology;
 use tokio::sync::watch;
 
@@ -70,6 +72,28 @@ impl PolicyService {
         Err(Refusal::new(Class::Forbidden, "NotWriter", error).with("clusters", writers))
     }
 
+    /// The clusters that have been heard from, and do not advertise `feature`.
+    fn too_old_for(&self, feature: &str) -> Vec<ClusterName> {
+        let fleet = self.federation.fleet().borrow().clone();
+        let is_heard = |name: &ClusterName| fleet.clusters.get(name).is_some_and(|it| it.build.is_some());
+        fleet.lacking(feature).into_iter().filter(is_heard).collect()
+    }
+
+    /// A warning if the topology has `boundaries` while some cluster runs a version that rejects such a file.
+    pub fn boundaries_warning(&self) -> Option<String> {
+        if self.federation.full_topology().boundaries.is_empty() {
+            return None;
+        }
+        let clusters = self.too_old_for(StayWithin::FEATURE);
+        let names = Vec::from_iter(clusters.iter().map(ClusterName::as_str)).join(", ");
+        (!clusters.is_empty()).then(|| {
+            format!(
+                "the topology has `boundaries`, which these clusters are not known to support: {names}. An older \
+                 version rejects the file, and cannot restart with it; upgrade them, or remove `boundaries`"
+            )
+        })
+    }
+
     /// Reads the policy that this replica has applied.
     pub async fn read<T>(&self, consistent: bool, read: impl FnOnce(Known<'_>) -> T) -> Result<T, Refusal> {
         let policy = self.raft();
@@ -88,6 +112,7 @@ impl PolicyService {
             (at.elapsed() < MAX_AGE).then(|| measurement.clone())
         };
         let (set, history, inputs, exported) = (&set, &history, &inputs, &exported);
-        Ok(read(Known { set, history, measured, inputs, exported, mismatches, nacked, now }))
+        let too_old = &GATES.iter().map(|gate| (gate.feature, self.too_old_for(gate.feature))).collect();
+        Ok(read(Known { set, history, measured, too_old, inputs, exported, mismatches, nacked, now }))
     }
 }

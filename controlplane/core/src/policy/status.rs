@@ -31,6 +31,8 @@ pub struct Known<'a> {
     pub(super) exported: &'a LocalServices,
     /// The clusters whose revisions do not identify the same policy as this cluster's.
     pub(super) mismatches: &'a BTreeMap<ClusterName, Mismatch>,
+    /// By feature, the clusters that lack it.
+    pub(super) too_old: &'a BTreeMap<&'static str, Vec<ClusterName>>,
     /// The number of this cluster's clients that NACK their configuration.
     pub(super) nacked: u32,
     pub(super) now: Timestamp,
@@ -100,7 +102,8 @@ impl Known<'_> {
         let clusters = self.clusters();
         let mut conditions = vec![accepted(conflicts.get(key).map(Vec::as_slice).unwrap_or_default())];
         conditions.extend(self.unknown_names(&stored.object));
-        conditions.push(programmed(stored.revision, clusters.iter(), self.mismatches));
+        let applied = programmed(stored.revision, clusters.iter(), self.mismatches);
+        conditions.push(self.unsupported(&stored.object).filter(|_| applied.status == "True").unwrap_or(applied));
         let mut drain_status = None;
         if let PolicyObject::Drain(drain) = &stored.object {
             let since = drains_since(drain, stored, &(self.history)(key));
@@ -145,6 +148,22 @@ impl Known<'_> {
 
     fn has_failed(&self, cluster: &ClusterName) -> bool {
         self.inputs.remote.clusters.get(cluster).is_some_and(|other| other.liveness == Liveness::Failed)
+    }
+
+    /// A cluster may have been added or downgraded since the object was written.
+    fn unsupported(&self, object: &PolicyObject) -> Option<Condition> {
+        object.gates().into_iter().find_map(|(gate, fields)| {
+            let clusters = self.too_old.get(gate.feature).filter(|clusters| !clusters.is_empty())?;
+            let clusters = Vec::from_iter(clusters.iter().map(ClusterName::as_str)).join(", ");
+            let message =
+                format!("`{}` may be ignored in {clusters}; upgrade all replicas there", fields.join("` and `"));
+            Some(Condition {
+                kind: "Programmed",
+                status: "Unknown",
+                reason: "UnsupportedField",
+                message: Some(message),
+            })
+        })
     }
 
     /// The topology may have changed since the object was checked.
@@ -257,7 +276,7 @@ mod tests {
     use std::time::Duration;
 
     use portolan_federation::model::{PolicyStanding, Remote, RemoteCluster, Role};
-    use portolan_topology::topology::Topology;
+    use portolan_topology::topology::FullTopology;
     use serde_json::json;
 
     use super::*;
@@ -295,7 +314,7 @@ spec:
 
     /// Like `statuses`, with `use1-b` in the state `liveness`.
     fn statuses_while(liveness: Liveness, texts: &[String], reported: Option<u64>) -> Vec<Value> {
-        let (topology, _) = Topology::parse("topology", TOPOLOGY).unwrap();
+        let (topology, _) = FullTopology::parse("topology", TOPOLOGY).unwrap();
         let mut set = PolicySet::default();
         for text in texts {
             set.revision += 1;
@@ -340,6 +359,7 @@ spec:
             measured: &|_, _| Some(Default::default()),
             inputs: &inputs,
             mismatches: &BTreeMap::new(),
+            too_old: &[("stay-within", vec!["use1-b".parse().unwrap()])].into(),
             exported: &inputs.local,
             nacked: 1,
             now,
@@ -387,6 +407,14 @@ spec:
             json!({"status": "Unknown", "reason": "NotHeard", "message": "no status received from use1-b"})
         );
         assert_eq!(status["clusters"][1], json!({"name": "use1-b"}));
+    }
+
+    #[test]
+    fn a_field_that_a_cluster_cannot_read_is_not_programmed() {
+        let status = statuses(&[policy("a").replace("timeout: 2s", "stayWithin: Region")], Some(1)).remove(0);
+        let message = "`stayWithin` may be ignored in use1-b; upgrade all replicas there";
+        let wanted = json!({"status": "Unknown", "reason": "UnsupportedField", "message": message});
+        assert_eq!(condition(&status, "Programmed"), wanted);
     }
 
     #[test]

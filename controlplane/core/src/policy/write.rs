@@ -110,6 +110,7 @@ impl PolicyService {
         let (mut warnings, mut unforced) = (Vec::new(), Vec::new());
         if let PolicyChange::Apply(objects) = &change {
             warnings = self.check_reach(&after, objects, at)?;
+            warnings.extend(super::warnings::of(&self.catalog.snapshot(), &after, objects));
             unforced.extend(drains(objects).filter(|drain| !drain.spec.force).cloned());
             let conflicts = conflicts(&after);
             for (key, conflict) in objects.iter().filter_map(|object| conflicts.get_key_value(&object.key())) {
@@ -287,7 +288,7 @@ pub(super) fn preview(before: &PolicySet, change: &PolicyChange) -> PolicySet {
 }
 
 /// Rejects a field unless every cluster is known to read it. An older one would store the object without it.
-fn check_readable(object: &PolicyObject, fleet: &Fleet) -> Result<(), Refusal> {
+pub(super) fn check_readable(object: &PolicyObject, fleet: &Fleet) -> Result<(), Refusal> {
     object.gates().into_iter().try_for_each(|(gate, fields)| {
         let what = format!("sets `{}`", fields.join("` and `"));
         check_feature(&object.key(), gate.feature, &what, gate.instead, fleet)

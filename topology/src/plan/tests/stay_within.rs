@@ -15,7 +15,7 @@ use crate::topology::FullTopology;
 fn solved<T>(world: &World, scope: StayWithin, read: impl FnOnce(Solution<'_>) -> T) -> T {
     let boundaries = ["us-east", "us-west"].map(|region| (region.parse().unwrap(), "us".to_owned())).into();
     let topology = FullTopology { boundaries, ..Arc::new(world.topology.clone()).into() };
-    let policy = Effective { stay_within: Some(scope), ..world.policy.clone().into() };
+    let policy = Effective { stay_within: Some(scope), ..world.policy.clone().into() }.within(&topology);
     read(Solution::full(&world.view, &topology, &policy, &world.feedback))
 }
 

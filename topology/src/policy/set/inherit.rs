@@ -92,6 +92,16 @@ mod tests {
     }
 
     #[test]
+    fn the_stricter_stay_within_applies() {
+        for (dialed, own) in [("Cluster", "Boundary"), ("Region", "Cluster")] {
+            let objects = [("cart", dialed), ("next", own)];
+            let effective =
+                inherited(&objects.map(|(name, it)| traffic("Service", name, &format!("stayWithin: {it}"))));
+            assert_eq!(effective.stay_within, Some(crate::policy::model::StayWithin::Cluster));
+        }
+    }
+
+    #[test]
     fn the_drains_of_both_apply_once() {
         let drain = |name: &str, services: &str| {
             format!("kind: Drain, metadata: {{name: {name}}}, spec: {{scope: {{region: a}}, reason: test, {services}}}")

@@ -49,7 +49,7 @@ pub(in crate::catalog) fn follow(stable: &Plan, own: &Plan, policy: &Effective) 
         let mut entries = Vec::new();
         for (cluster, theirs) in by_cluster(priority.iter().filter(wanted)) {
             let taken = unplaced.get_mut(cluster).map(|own| own.pop_front().unwrap_or_default()).unwrap_or_else(|| {
-                let lent = theirs.iter().copied().filter(|it| may_borrow(policy, &it.locality));
+                let lent = theirs.iter().copied().filter(|it| policy.allows(&own.client, &it.locality));
                 borrowed.extend(lent.clone().map(|it| it.locality.clone()));
                 lent.collect()
             });
@@ -100,11 +100,6 @@ fn is_usable(entry: &PlannedLocality, stable: &Plan) -> bool {
         Reason::Drained { .. } | Reason::DrainedButLast { .. } => in_use(stable).any(is_leaving),
         _ => true,
     }
-}
-
-/// Whether the canary's restrictions let its calls go to `locality`, which those of the stable backend allow.
-fn may_borrow(policy: &Effective, locality: &Locality) -> bool {
-    policy.locality.allowed_regions.as_ref().is_none_or(|allowed| allowed.contains(&locality.region))
 }
 
 fn in_use(plan: &Plan) -> impl Iterator<Item = &PlannedLocality> {

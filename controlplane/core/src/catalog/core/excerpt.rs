@@ -20,7 +20,7 @@ impl Core {
         // Without the policy, which `planner` has indexed already, a new catalog costs nothing.
         let empty = Self::new(Inputs { policy: None, ..planner.inputs.clone() }, HashMap::new(), self.started);
         let remembered = self.remembered.get(key).map(|it| (key.clone(), it.clone())).into_iter().collect();
-        let mut excerpt = Self { planner, remembered, ..empty };
+        let mut excerpt = Self { planner, remembered, awaits_policy: self.awaits_policy, ..empty };
         if let Some(planned) = self.plans.get(key) {
             excerpt.plans.insert(key.clone(), planned.clone(), now);
         }

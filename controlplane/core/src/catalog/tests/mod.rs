@@ -4,6 +4,7 @@ mod ports;
 mod properties;
 mod routes;
 mod scale;
+mod stay_within;
 mod warmup;
 pub(super) mod world;
 

@@ -22,7 +22,11 @@ fn world(main: Zones<'_>, next: Zones<'_>) -> World {
 
 /// What is served for `next.shop` in a split with `main.shop`.
 fn canary(world: &mut World) -> Vec<String> {
-    let backends = [("main.shop", 9), ("next.shop", 1)].map(|(name, weight)| BackendRef {
+    canary_named(world, "next.shop")
+}
+
+fn canary_named(world: &mut World, canary: &str) -> Vec<String> {
+    let backends = [("main.shop", 9), (canary, 1)].map(|(name, weight)| BackendRef {
         backend: Some((ServicePort { service: service(name), port: 80 }, NameScope::Cluster)),
         weight,
     });
@@ -46,6 +50,21 @@ fn a_canary_leaves_in_the_proportion_of_the_stable_backend() {
     assert_eq!(canary(&mut world), ["0 e1/east-a 70% 10.0.1.1:80", "0 w1/west-a 30% 10.2.0.1:80"]);
     world.remote("west-a", "next.shop", &[("w1", &["10.2.1.1:80"])]);
     assert_eq!(canary(&mut world), ["0 e1/east-a 70% 10.0.1.1:80", "0 w1/west-a 30% 10.2.1.1:80"]);
+}
+
+#[test]
+fn a_canary_borrows_no_endpoints_beyond_its_own_restriction() {
+    let mut world = World::new();
+    world.local("cart.shop", &[]);
+    world.local("main.shop", &[("e1", &["10.0.0.1:80", "10.0.0.2:80!"])]);
+    world.remote("west-a", "main.shop", &[("w1", &["10.2.0.1:80"])]);
+    world.local("a.shop", &[("e1", &["10.0.1.1:80"])]);
+    world.policy("stayWithin: Boundary");
+    assert_eq!(canary_named(&mut world, "a.shop"), ["0 e1/east-a 100% 10.0.1.1:80"]);
+    let both = ["east", "west"].map(|region| (region.parse().unwrap(), "us".to_owned()));
+    std::sync::Arc::make_mut(&mut world.inputs.topology).boundaries = both.into();
+    world.apply();
+    assert_eq!(canary_named(&mut world, "a.shop"), ["0 e1/east-a 70% 10.0.1.1:80", "0 w1/west-a 30% 10.2.0.1:80"]);
 }
 
 #[test]

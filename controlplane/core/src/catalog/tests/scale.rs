@@ -10,7 +10,7 @@ use portolan_topology::names::ZoneName;
 use portolan_topology::policy::model::parse;
 use portolan_topology::policy::model::{PolicySet, StoredPolicy};
 use portolan_topology::service::EndpointsByZone;
-use portolan_topology::topology::Topology;
+use portolan_topology::topology::FullTopology;
 use portolan_topology::view::Liveness;
 use tokio::sync::watch;
 
@@ -181,7 +181,7 @@ fn many_regions() -> World {
     text.push_str("  failover: {east: [{region: r20, weight: 1}]}\n  links:\n");
     text.extend(names().zip(10..).map(|(it, rtt)| format!("  - {{between: [east, {it}], rtt: {rtt}ms}}\n")));
     let mut world = World::new();
-    world.inputs.topology = Arc::new(Topology::parse("topology.yaml", &text).unwrap().0);
+    world.inputs.topology = Arc::new(FullTopology::parse("topology.yaml", &text).unwrap().0);
     Arc::make_mut(&mut world.inputs.remote).clusters =
         names().map(|it| (cluster(&it), Arc::new(silent(&it)))).collect();
     world.core = Core::new(world.inputs.clone(), HashMap::new(), world.now);

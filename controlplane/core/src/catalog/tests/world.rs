@@ -147,7 +147,7 @@ impl World {
         };
         let inputs = Inputs {
             cluster: cluster("east-a"),
-            topology: topology(),
+            topology: Arc::new(topology().into()),
             local: Arc::new(LocalServices { synced: true, services: BTreeMap::new() }),
             remote: Arc::new(remote),
             policy: Some(Arc::new(PolicySet::default())),

@@ -152,7 +152,7 @@ fn another_policy_or_topology_applies_only_after_the_change() {
     let cart = only(ask(&world, &Question { policy, ..lose(&[]) }));
     assert_eq!((cart.localities[0].before.requests_per_second, loads(&cart)), (100.0, vec![0.0, 0.0, 300.0]));
 
-    let topology = |from, to| Some(Arc::new(Topology::parse("t", &TOPOLOGY.replace(from, to)).unwrap().0));
+    let topology = |from, to| Some(Arc::new(FullTopology::parse("t", &TOPOLOGY.replace(from, to)).unwrap().0));
     let isolated = topology("{name: west-a,", "{name: west-a, network: other,");
     let cart = only(ask(&world, &Question { topology: isolated, ..lose(&["region=east"]) }));
     assert_eq!((cart.after.outcome, cart.after.unserved), (Outcome::NoEndpoints, 200.0));

@@ -16,8 +16,20 @@ pub(super) fn add_fields(mut crd: CustomResourceDefinition) -> CustomResourceDef
     let schemas = crd.spec.versions.iter_mut().filter_map(|it| it.schema.as_mut()?.open_api_v3_schema.as_mut());
     for fields in schemas.filter_map(|schema| schema.properties.as_mut()?.get_mut("spec")?.properties.as_mut()) {
         fields.extend(MODES.map(|(name, purpose)| (name.to_owned(), mode(purpose))));
+        fields.insert("stayWithin".to_owned(), stay_within());
     }
     crd
+}
+
+fn stay_within() -> JSONSchemaProps {
+    let description =
+        "Calls never leave the client's cluster, region or boundary. The strictest value of any policy applies.";
+    JSONSchemaProps {
+        description: Some(description.to_owned()),
+        enum_: Some(["Cluster", "Region", "Boundary"].map(|value| JSON(json!(value))).into()),
+        type_: Some("string".to_owned()),
+        ..JSONSchemaProps::default()
+    }
 }
 
 /// kubectl sends an unquoted `Off` as `false`. To accept both, the field has no type, which Kubernetes allows only with

@@ -63,7 +63,7 @@ fn the_schema_knows_every_field_that_the_reader_keeps() {
         },
         "capacity": {"requestsPerSecond": 200.5},
         "connection": {"maxRequests": 100},
-        "timeout": "2s", "pathHealth": "Observe", "capacityEstimate": "Off",
+        "timeout": "2s", "pathHealth": "Observe", "capacityEstimate": "Off", "stayWithin": "Boundary",
         "retry": {"attempts": 2, "on": ["UNAVAILABLE"], "backoff": {"base": "25ms", "max": "250ms"}},
     });
     let weights = json!({
