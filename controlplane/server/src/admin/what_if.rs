@@ -15,7 +15,7 @@ use portolan_core::catalog::what_if::{Context, Error, Question};
 use portolan_core::policy::Refusal;
 use portolan_core::policy::refusal::Class;
 use portolan_topology::document::MAX_BYTES;
-use portolan_topology::topology::Topology;
+use portolan_topology::topology::FullTopology;
 use serde::Deserialize;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -93,11 +93,12 @@ impl Admin {
         let documents = if body.is_empty() { Ok(Documents::default()) } else { serde_json::from_slice(body) };
         let documents = documents.map_err(|error| Refusal::invalid(format!("the body is invalid: {error}")))?;
         if let Some(Document { file, text }) = &documents.topology {
-            question.topology = Some(Arc::new(Topology::parse(file, text)?.0));
+            question.topology = Some(Arc::new(FullTopology::parse(file, text)?.0));
         }
         let mut notes = Vec::new();
         if let Some(Document { file, text }) = &documents.policy {
-            let topology = question.topology.clone().unwrap_or_else(|| self.topology.borrow().clone());
+            let topology =
+                question.topology.as_ref().map_or_else(|| self.topology.borrow().clone(), |it| it.base.clone());
             let policy;
             (policy, notes) = self.policy.preview(file, text, &topology)?;
             question.policy = Some(Arc::new(policy));

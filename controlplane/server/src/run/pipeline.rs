@@ -167,6 +167,7 @@ impl Pipeline {
         tasks::spawn("hanging calls", evidence::run(loads.clone(), hanging_slot)).detach();
         let streams = Streams {
             topology: topology.clone(),
+            full_topology: inputs.full_topology.clone(),
             local: source.services.snapshots(),
             remote: federation.remote(),
             policy: loaded_policy(federation.policy(), topology.clone()),
@@ -341,7 +342,9 @@ fn loaded_policy(
     mut topology: watch::Receiver<Arc<Topology>>,
 ) -> watch::Receiver<Option<Arc<PolicySet>>> {
     let (mut set, mut status) = (policy.applied(), policy.standing());
-    let (slot, receiver) = watch::channel(None);
+    // Stored policy applies from the first answer on, even if the task has not run yet.
+    let belongs = status.borrow().group.is_some();
+    let (slot, receiver) = watch::channel(belongs.then(|| set.borrow().clone()));
     tasks::spawn("policy loader", async move {
         loop {
             let belongs = status.borrow_and_update().group.is_some();

@@ -10,7 +10,7 @@ use portolan_topology::names::ServiceId;
 use portolan_topology::policy::model::{PolicyObject, PolicySet, StoredPolicy};
 use portolan_topology::policy::{Drain, DrainSpec};
 use portolan_topology::service::{EndpointCounts, LocalService, LocalServices, Port};
-use portolan_topology::topology::Topology;
+use portolan_topology::topology::FullTopology;
 use portolan_topology::view::Liveness;
 
 use crate::catalog::model::Inputs;
@@ -41,7 +41,7 @@ spec:
 pub fn inputs(ready: &[&str], failed: &[&str]) -> Inputs {
     let id: ServiceId = "checkout.shop".parse().unwrap();
     let ports = vec![Port { number: 80, name: None }];
-    let (topology, _) = Topology::parse("topology", TOPOLOGY).unwrap();
+    let (topology, _) = FullTopology::parse("topology", TOPOLOGY).unwrap();
     let (mut zones, mut clusters) = (BTreeMap::new(), BTreeMap::new());
     for locality in ready {
         let (cluster, zone) = locality.split_once('/').unwrap();

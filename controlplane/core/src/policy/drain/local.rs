@@ -122,6 +122,9 @@ impl PolicyService {
 
 /// Whether the clients of `cluster` are among those left without endpoints.
 fn affects(stranded: &Stranded, inputs: &Inputs, cluster: &ClusterName) -> bool {
+    if !stranded.clusters.is_empty() {
+        return stranded.clusters.contains(cluster);
+    }
     let cluster = inputs.topology.cluster(cluster);
     stranded.networks.is_empty() || cluster.is_some_and(|cluster| stranded.networks.contains(&cluster.network))
 }

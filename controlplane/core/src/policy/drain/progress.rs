@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use portolan_federation::policy::model::Change;
 use portolan_topology::names::{ClusterName, Locality, ServiceId};
 use portolan_topology::plan::{PlannedLocality, Route};
-use portolan_topology::policy::model::{PolicyObject, PolicySet, StoredPolicy};
+use portolan_topology::policy::model::{Effective, PolicyObject, PolicySet, StoredPolicy};
 use portolan_topology::policy::{ActiveDrain, Drain, DrainSpec, EffectivePolicy, Scope};
 use portolan_topology::service::LocalServices;
 use portolan_topology::view::{Liveness, ServiceView};
@@ -201,7 +201,7 @@ fn planned(
 }
 
 /// The share of a client's traffic that `policy` sends to `scope`.
-fn share(inputs: &Inputs, key: &PlanKey, policy: &EffectivePolicy, scope: &Scope) -> f64 {
+fn share(inputs: &Inputs, key: &PlanKey, policy: &Effective, scope: &Scope) -> f64 {
     let (plan, view) = intended(inputs, key, policy);
     let first = plan.priorities.first().into_iter().flatten();
     first.map(|entry| entry.share * part(entry, &view, policy, scope)).sum()
@@ -333,7 +333,8 @@ mod tests {
     #[test]
     fn what_goes_through_gateways_counts_by_the_zones_behind_them() {
         let mut inputs = inputs(&["use1-a/a", "use1-a/b", "euw1-a/c"], &[]);
-        Arc::make_mut(&mut inputs.topology).regions[0].clusters[0].gateways = vec!["203.0.113.1:15443".to_owned()];
+        Arc::make_mut(&mut Arc::make_mut(&mut inputs.topology).base).regions[0].clusters[0].gateways =
+            vec!["203.0.113.1:15443".to_owned()];
         // euw1-a has clients but no endpoints.
         for europe in Arc::make_mut(&mut inputs.remote).clusters.values_mut() {
             let europe = Arc::make_mut(europe);

@@ -1,7 +1,8 @@
 //! Finds the services that a drain would strand: those whose ready endpoints are all in drained scopes. Pure.
 //!
 //! The drained endpoints of such a service keep serving, which defeats the drain. Clients reach their own network
-//! directly and other networks through gateways, so a service may be stranded on only some networks.
+//! directly and other networks through gateways, so a service may be stranded on only some networks. Under
+//! `stayWithin`, each cluster's clients have their own destinations.
 //!
 //! An unexported service has clients only in its own cluster, and they can only fail over to its other zones. It can
 //! therefore block a drain of a zone, but not a drain of the whole cluster, during which it keeps serving them.
@@ -10,11 +11,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use jiff::Timestamp;
-use portolan_topology::names::{Locality, NetworkName, ServiceId};
-use portolan_topology::policy::model::{PolicyObject, PolicySet};
-use portolan_topology::policy::{Drain, DrainSpec, LocalityPolicy};
+use portolan_topology::names::{ClusterName, Locality, NetworkName, ServiceId};
+use portolan_topology::policy::model::{Effective, PolicyObject, PolicySet};
+use portolan_topology::policy::{Drain, DrainSpec};
 use portolan_topology::service::{Health, LocalServices};
-use portolan_topology::topology::Topology;
+use portolan_topology::topology::{Cluster, Topology};
 use portolan_topology::view::Liveness;
 
 use crate::catalog::model::Inputs;
@@ -25,11 +26,17 @@ pub(crate) struct Stranded {
     pub(crate) service: ServiceId,
     /// The networks of the affected clients. Empty if all clients that had endpoints are affected.
     pub(crate) networks: Vec<NetworkName>,
+    /// Under `stayWithin`, the clusters of the affected clients instead.
+    pub(crate) clusters: Vec<ClusterName>,
 }
 
 impl fmt::Display for Stranded {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.service)?;
+        if !self.clusters.is_empty() {
+            let clusters: Vec<&str> = self.clusters.iter().map(ClusterName::as_str).collect();
+            return write!(f, " (for clients in {}, because of `stayWithin`)", clusters.join(", "));
+        }
         if self.networks.is_empty() {
             return Ok(());
         }
@@ -69,7 +76,8 @@ pub(crate) fn stranded_at(
     if drains.is_empty() {
         return stranded;
     }
-    let networks: BTreeSet<&NetworkName> = inputs.topology.clusters().map(|cluster| &cluster.network).collect();
+    let all: Vec<&Cluster> = inputs.topology.clusters().collect();
+    let one_per_network = Vec::from_iter(BTreeMap::from_iter(all.iter().map(|it| (&it.network, *it))).into_values());
     let replaced = |old: &Drain| drains.iter().any(|new| new.name == old.name);
     let old: Vec<&DrainSpec> = all_drains(after).filter(|old| !replaced(old)).map(|drain| &drain.spec).collect();
     let new: Vec<&DrainSpec> = drains.iter().map(|drain| &drain.spec).collect();
@@ -79,22 +87,29 @@ pub(crate) fn stranded_at(
         if is_private && is_own_cluster_drained(inputs, after, &service, at) {
             ready.retain(|locality| locality.cluster != inputs.cluster);
         }
-        let policy = after.effective(&service, None, at).base.locality;
+        let policy = after.effective(&service, None, at).within(&inputs.topology);
+        let clients = if policy.stay_within.is_some() { &all } else { &one_per_network };
         let drained =
             |locality: &Locality, by: &[&DrainSpec]| by.iter().any(|drain| takes(drain, &service, locality, at));
-        // For each network whose clients have endpoints, whether they keep any under the new drains.
-        let keeps = networks.iter().copied().filter_map(|network| {
+        // For each cluster whose clients have endpoints, whether they keep any under the new drains.
+        let keeps = clients.iter().copied().filter_map(|client| {
             let has =
-                |locality: &&Locality| usable(&inputs.topology, network, locality, &policy) && !drained(locality, &old);
+                |locality: &&Locality| usable(&inputs.topology, client, locality, &policy) && !drained(locality, &old);
             let mut has = ready.iter().filter(has).peekable();
             has.peek()?;
-            Some((network, has.any(|locality| !drained(locality, &new))))
+            Some((client, has.any(|locality| !drained(locality, &new))))
         });
         let (kept, lost): (Vec<_>, Vec<_>) = keeps.partition(|(_, keeps)| *keeps);
-        if !lost.is_empty() {
+        if lost.is_empty() {
+            continue;
+        }
+        if policy.stay_within.is_some() {
+            let clusters = lost.into_iter().map(|(client, _)| client.name.clone()).collect();
+            stranded.push(Stranded { service, networks: Vec::new(), clusters });
+        } else {
             let some = if kept.is_empty() { Vec::new() } else { lost };
-            let networks = some.into_iter().map(|(network, _)| network.clone()).collect();
-            stranded.push(Stranded { service, networks });
+            let networks = some.into_iter().map(|(client, _)| client.network.clone()).collect();
+            stranded.push(Stranded { service, networks, clusters: Vec::new() });
         }
     }
     stranded
@@ -155,15 +170,16 @@ fn takes(drain: &DrainSpec, service: &ServiceId, locality: &Locality, at: Timest
     drain.percent == 100 && drain.is_active(service, at) && drain.scope.contains(locality)
 }
 
-/// Whether clients on `network` may be sent to `locality`.
-fn usable(topology: &Topology, network: &NetworkName, locality: &Locality, policy: &LocalityPolicy) -> bool {
+/// Whether the clients in `client` may be sent to `locality`.
+fn usable(topology: &Topology, client: &Cluster, locality: &Locality, policy: &Effective) -> bool {
     let Some(cluster) = topology.cluster(&locality.cluster) else { return false };
-    let allowed = policy.allowed_regions.as_ref().is_none_or(|allowed| allowed.contains(&locality.region));
-    let weights = policy.cluster_weights.as_ref();
+    let source = Locality { region: client.region.clone(), zone: None, cluster: client.name.clone() };
+    let allowed = policy.allows(&source, locality);
+    let weights = policy.locality.cluster_weights.as_ref();
     let weighted = weights.is_none_or(|weights| {
         weights.iter().any(|weighted| weighted.cluster == locality.cluster && weighted.weight > 0)
     });
-    allowed && weighted && (cluster.network == *network || !cluster.gateways.is_empty())
+    allowed && weighted && (cluster.network == client.network || !cluster.gateways.is_empty())
 }
 
 #[cfg(test)]
@@ -195,6 +211,29 @@ mod tests {
         check(&["use1-a/a"], &[], drain("zone=a"), &["checkout.shop"]);
         check(&["use1-a/a", "use1-b/a", "use1-b/b"], &[], drain("region=us-east"), &["checkout.shop"]);
         check(&["use1-a/a", "use1-b/b"], &[drain("zone=b")], drain("zone=a"), &["checkout.shop"]);
+    }
+
+    #[test]
+    fn what_stay_within_excludes_is_nowhere_to_go() {
+        let mut inputs = inputs(&["use1-a/a", "use1-b/b", "usw1-a/d"], &[]);
+        let us = ["us-east", "us-west"].map(|region| (region.parse().unwrap(), "us".to_owned()));
+        std::sync::Arc::make_mut(&mut inputs.topology).boundaries = us.into();
+        for (value, scope, clients) in [
+            ("Cluster", "cluster=use1-a", Some("use1-a")),
+            ("Region", "cluster=use1-a", None),
+            ("Region", "region=us-east", Some("use1-a, use1-b")),
+            ("Boundary", "region=us-east", None),
+        ] {
+            let text = format!(
+                "{{apiVersion: portolan.dev/v1alpha1, kind: TrafficPolicy, metadata: {{name: p, namespace: shop}}, \
+                 spec: {{targetRefs: [{{kind: Namespace, name: shop}}], stayWithin: {value}}}}}"
+            );
+            let (new, objects) = (drain(scope), portolan_topology::policy::model::parse("p", &text, None).unwrap());
+            let after = crate::policy::preview::with_objects(&set(std::slice::from_ref(&new)), &objects);
+            let left = stranded(&inputs, &inputs.local, &after, &[&new], Timestamp::UNIX_EPOCH);
+            let wanted = clients.map(|it| format!("checkout.shop (for clients in {it}, because of `stayWithin`)"));
+            assert_eq!(left.first().map(ToString::to_string), wanted, "{value} {scope}");
+        }
     }
 
     #[test]
