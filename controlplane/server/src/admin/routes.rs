@@ -31,6 +31,9 @@ pub struct BackendShown {
     pub cluster_local: bool,
     /// The stable backend, with which these calls leave the cluster.
     pub follows: Option<ServicePort>,
+    /// Where `stayWithin` keeps these calls, in words.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stay_within: Option<String>,
 }
 
 pub(super) fn explain(catalog: &LiveCatalog, query: &Query, routes: &[&ServiceRoute]) -> Vec<RuleShown> {
@@ -40,6 +43,7 @@ pub(super) fn explain(catalog: &LiveCatalog, query: &Query, routes: &[&ServiceRo
         let sum: f64 = parts.iter().map(|part| f64::from(part.weight)).sum();
         let backend = |Part { leg, weight, served }| BackendShown {
             share: f64::from(weight) / sum,
+            stay_within: if let Served::Present(it) = &served { it.policy.describe_stay(&query.client) } else { None },
             plan: if let Served::Present(served) = served { Some(served.plan.clone()) } else { None },
             cluster_local: leg.as_ref().is_some_and(|leg| leg.query.scope == NameScope::Cluster),
             follows: leg.and_then(|leg| leg.routed?.stable),

@@ -53,6 +53,8 @@ impl Admin {
         for (kind, why) in self.forbidden.kinds().borrow().iter() {
             source.errors.entry(kind.clone()).or_insert_with(|| why.clone());
         }
+        let mut file = self.topology_status.borrow().as_ref().clone();
+        file.warnings.extend(self.policy.boundaries_warning());
         let seconds_since = |since| u64::try_from(Timestamp::now().duration_since(since).as_secs()).unwrap_or(0);
         let base = Status {
             cluster: self.cluster.clone(),
@@ -61,11 +63,7 @@ impl Admin {
             version: VERSION.to_owned(),
             uptime_seconds: self.started.elapsed().as_secs(),
             not_ready: self.readiness.left().into_iter().map(str::to_owned).collect(),
-            topology: TopologyShown {
-                name: inputs.topology.name.clone(),
-                hash: inputs.topology.short_hash(),
-                file: self.topology_status.borrow().as_ref().clone(),
-            },
+            topology: TopologyShown { name: inputs.topology.name.clone(), hash: inputs.topology.short_hash(), file },
             source_silent_seconds: source.silent_since.map(seconds_since),
             source_remembered_seconds: self.catalog.remembered_from().map(seconds_since),
             source,
@@ -101,13 +99,15 @@ impl Admin {
     /// What the plan for `query` is based on.
     pub(super) fn basis(&self, query: &Query, port: u16) -> PlanBasis {
         let key = PlanKey { service: query.service.clone(), port, scope: query.scope, client: query.client.clone() };
-        let Basis { modes, demand, loads, limits, terminating, further_regions } = self.catalog.basis(&key);
+        let Basis { modes, demand, loads, limits, terminating, further_regions, stay_within } =
+            self.catalog.basis(&key);
         let mut paths = self.feedback.paths.borrow().to_vec();
         paths.retain(|it| {
             (&it.service, it.port, it.scope, &it.status.source) == (&key.service, port, key.scope, &key.client)
         });
         let limits = limits.into_iter().map(|(destination, limit)| LimitShown { destination, limit }).collect();
         let mut notes = self.notes(&query.service);
+        notes.extend(stay_within);
         if terminating {
             notes.push("no endpoint is ready, so terminating endpoints that still serve count as ready".to_owned());
         }

@@ -3,6 +3,7 @@
 //! A pod is the last byte of its address: 1x is east's stable version, 2x east's canary, 3x and 4x the same in west.
 
 mod client;
+mod residency;
 
 use portolan_controlplane::Running;
 use serde_json::Value;

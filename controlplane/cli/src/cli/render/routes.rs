@@ -33,6 +33,7 @@ fn backend(backend: &BackendShown, wide: bool) -> String {
     if plan.priorities.iter().flatten().all(|planned| planned.unhealthy) {
         text.push_str("    ! no usable endpoint: these calls fail\n");
     }
+    text.extend(backend.stay_within.iter().map(|note| format!("    ! {note}\n")));
     text.extend(plan.omitted.iter().map(|omitted| format!("    ! {}: {}\n", omitted.cluster, omitted.because)));
     text
 }
