@@ -34,11 +34,10 @@ async fn calls_stay_within_their_boundary_through_a_failure_and_a_drain() {
     client.expect(&["30=90 40=10"]).await;
     services(&release.site, EAST, &flagger("10", "20"));
     client.expect(&["10=90 20=10"]).await;
-    assert!(release.what_if("lose=region=east").await.iter().all(|it| it.ends_with(" ok")));
 
     release.policy(&format!("stayWithin: Cluster, {QUICK_FAILBACK}")).await;
-    let predicted = async || release.what_if("lose=region=east").await.iter().any(|it| !it.ends_with(" ok"));
-    until(LIMIT, "what-if sees the restriction", predicted).await;
+    let applies = async || release.run("explain cart.shop --from e1").await.contains("calls in cluster east-a");
+    until(LIMIT, "the restriction applies", applies).await;
     let drain = "drain cluster=east-a --over 0s --reason test";
     let (accepted, printed) = release.attempt(drain).await;
     assert!(!accepted && printed.contains("cart.shop (for clients in east-a, because of `stayWithin`)"), "{printed}");

@@ -161,6 +161,16 @@ fn another_policy_or_topology_applies_only_after_the_change() {
 }
 
 #[test]
+fn demand_is_unserved_where_its_boundary_has_nothing_left() {
+    for (boundaries, unserved) in [("{a: [east], b: [west]}", 200.0), ("{a: [east, west]}", 0.0)] {
+        let text = format!("{TOPOLOGY}  boundaries: {boundaries}\n");
+        let topology = Some(Arc::new(FullTopology::parse("t", &text).unwrap().0));
+        let question = Question { topology, policy: Some(policy("stayWithin: Boundary")), ..lose(&["region=east"]) };
+        assert_eq!(only(ask(&world(None), &question)).after.unserved, unserved);
+    }
+}
+
+#[test]
 fn local_drains_and_private_endpoints_apply_to_their_own_cluster() {
     let world = world(None);
     let local = LocalOverride { cluster: cluster("west-a"), spec: drain("e1", &[]), expires_in_seconds: 60 };
