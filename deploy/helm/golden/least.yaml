@@ -770,9 +770,8 @@ spec:
                     type: array
                 type: object
               stayWithin:
-                description: >-
-                  Calls never leave the client's cluster, region or boundary. The strictest value
-                  of any policy applies.
+                description: Calls never leave the client's cluster, region or boundary.
+                  The strictest value of any policy applies.
                 enum:
                 - Cluster
                 - Region
