@@ -31,6 +31,9 @@ pub struct BackendShown {
     pub cluster_local: bool,
     /// The stable backend, with which these calls leave the cluster.
     pub follows: Option<ServicePort>,
+    /// Where `stayWithin` keeps these calls, in words.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stay_within: Option<String>,
 }
 
 impl BackendShown {
@@ -55,7 +58,8 @@ impl BackendShown {
         let Some(plan) = &self.plan else { return Vec::new() };
         let fails = plan.priorities.iter().flatten().all(|planned| planned.unhealthy);
         let omitted = plan.omitted.iter().map(|omitted| format!("{}: {}", omitted.cluster, omitted.because));
-        fails.then(|| "no usable endpoint: these calls fail".to_owned()).into_iter().chain(omitted).collect()
+        let fails = fails.then(|| "no usable endpoint: these calls fail".to_owned());
+        fails.into_iter().chain(self.stay_within.clone()).chain(omitted).collect()
     }
 }
 
@@ -66,6 +70,7 @@ pub(super) fn explain(catalog: &LiveCatalog, query: &Query, routes: &[&ServiceRo
         let sum: f64 = parts.iter().map(|part| f64::from(part.weight)).sum();
         let backend = |Part { leg, weight, served }| BackendShown {
             share: f64::from(weight) / sum,
+            stay_within: if let Served::Present(it) = &served { it.policy.describe_stay(&query.client) } else { None },
             plan: if let Served::Present(served) = served { Some(served.plan.clone()) } else { None },
             cluster_local: leg.as_ref().is_some_and(|leg| leg.query.scope == NameScope::Cluster),
             follows: leg.and_then(|leg| leg.routed?.stable),

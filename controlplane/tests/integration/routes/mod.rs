@@ -4,6 +4,7 @@
 
 mod client;
 mod reported;
+mod residency;
 
 use std::sync::Arc;
 

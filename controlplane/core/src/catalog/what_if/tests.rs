@@ -152,12 +152,22 @@ fn another_policy_or_topology_applies_only_after_the_change() {
     let cart = only(ask(&world, &Question { policy, ..lose(&[]) }));
     assert_eq!((cart.localities[0].before.requests_per_second, loads(&cart)), (100.0, vec![0.0, 0.0, 300.0]));
 
-    let topology = |from, to| Some(Arc::new(Topology::parse("t", &TOPOLOGY.replace(from, to)).unwrap().0));
+    let topology = |from, to| Some(Arc::new(FullTopology::parse("t", &TOPOLOGY.replace(from, to)).unwrap().0));
     let isolated = topology("{name: west-a,", "{name: west-a, network: other,");
     let cart = only(ask(&world, &Question { topology: isolated, ..lose(&["region=east"]) }));
     assert_eq!((cart.after.outcome, cart.after.unserved), (Outcome::NoEndpoints, 200.0));
     let refused = ask(&world, &Question { topology: topology("east-a", "east-c"), ..lose(&[]) }).unwrap_err();
     assert_eq!(refused.to_string(), "the topology has no cluster `east-a`; ask a cluster that it lists");
+}
+
+#[test]
+fn demand_is_unserved_where_its_boundary_has_nothing_left() {
+    for (boundaries, unserved) in [("{a: [east], b: [west]}", 200.0), ("{a: [east, west]}", 0.0)] {
+        let text = format!("{TOPOLOGY}  boundaries: {boundaries}\n");
+        let topology = Some(Arc::new(FullTopology::parse("t", &text).unwrap().0));
+        let question = Question { topology, policy: Some(policy("stayWithin: Boundary")), ..lose(&["region=east"]) };
+        assert_eq!(only(ask(&world(None), &question)).after.unserved, unserved);
+    }
 }
 
 #[test]
