@@ -85,6 +85,7 @@ impl Play<'_> {
         self.serve_gateways().await?;
         self.delete_the_services().await?;
         self.follow_routes().await?;
+        self.fail_over_under_a_split().await?;
         self.lose_the_control_plane().await?;
         // This step leaves clients calling another service. The next step restarts them.
         self.call_what_does_not_exist().await?;

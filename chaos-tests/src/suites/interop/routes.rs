@@ -17,7 +17,7 @@ pub(super) const BLUE: &str = "echo-use1-us-east-1b-1";
 pub(super) const STEADY: &str = "echo-use1-us-east-1a";
 pub(super) const FRESH: &str = "echo-use1-us-east-1b-0";
 
-/// The xDS cluster name of a Service.
+/// The name by which routes refer to a Service if the client has static clusters.
 pub(super) fn cluster(service: &str) -> String {
     format!("{service}.{NAMESPACE}.svc.cluster.local:{PORT}")
 }
@@ -47,9 +47,33 @@ pub(super) fn publish(federation: &mut Federation, services: &[ServiceId]) -> an
     for (service, backends) in BACKENDS.into_iter().zip([BLUE, STEADY, FRESH]) {
         federation.offer_part(service, backends)?;
     }
+    let [blue, steady, fresh] = BACKENDS;
+    let rules = format!(
+        "  - matches: [{{method: {{service: portolan.chaos.v1.Echo, method: Call}}, headers: [{{name: lane, value: blue}}]}}]
+    backendRefs: [{{name: {blue}, port: {PORT}}}]
+{}",
+        split(steady, fresh)
+    );
+    write(federation, services, |_| rules.clone())
+}
+
+/// Gives each of `services` a route that keeps 80% of its calls. The rest go to [`FRESH`], which only the clients'
+/// cluster has.
+pub(super) fn publish_canary(federation: &mut Federation, services: &[ServiceId]) -> anyhow::Result<()> {
+    let [.., fresh] = BACKENDS;
+    federation.offer_part(fresh, FRESH)?;
+    write(federation, services, |name| split(name, fresh))
+}
+
+fn split(most: &str, rest: &str) -> String {
+    format!("  - backendRefs: [{{name: {most}, port: {PORT}, weight: 80}}, {{name: {rest}, port: {PORT}, weight: 20}}]")
+}
+
+/// `rules` gives the rules for a service's name.
+fn write(federation: &mut Federation, services: &[ServiceId], rules: impl Fn(&str) -> String) -> anyhow::Result<()> {
     let routes = services.iter().map(|service| {
         let name = service.name();
-        let [blue, steady, fresh] = BACKENDS;
+        let rules = rules(name);
         format!(
             "---
 apiVersion: gateway.networking.k8s.io/v1
@@ -58,9 +82,7 @@ metadata: {{name: {name}, namespace: {NAMESPACE}}}
 spec:
   parentRefs: [{{group: '', kind: Service, name: {name}}}]
   rules:
-  - matches: [{{method: {{service: portolan.chaos.v1.Echo, method: Call}}, headers: [{{name: lane, value: blue}}]}}]
-    backendRefs: [{{name: {blue}, port: {PORT}}}]
-  - backendRefs: [{{name: {steady}, port: {PORT}, weight: 80}}, {{name: {fresh}, port: {PORT}, weight: 20}}]
+{rules}
 "
         )
     });

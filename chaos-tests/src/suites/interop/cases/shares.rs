@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{OTHER_ZONE, OWN_ZONE, Play, SHARE_CALLS, WEST, WITHIN, in_time};
+use super::{HOME, NOW, OTHER_ZONE, OWN_ZONE, Play, SHARE_CALLS, WEST, WITHIN, in_time};
 use crate::runner::manifests::Readiness;
 use crate::suites::interop::load_reports::{self, Called};
 use crate::suites::interop::outcome::seconds;
+use crate::suites::interop::player::Player;
 use crate::suites::interop::subject::Kind;
 use crate::suites::interop::tally::Counts;
 use crate::suites::interop::{gateway, routes};
@@ -175,6 +176,49 @@ impl Play<'_> {
             let passed = came[index].is_some() && went[index].is_some() && clean;
             player.found("follows the creation and deletion of a GRPCRoute", passed, detail);
         }
+        self.print_new_checks();
+        Ok(())
+    }
+
+    /// Under a canary route, the service's pods in the clients' cluster become unready and recover. The canary's calls
+    /// must leave and return with the others, although its own pod stays ready. No call may fail.
+    pub(super) async fn fail_over_under_a_split(&mut self) -> anyhow::Result<()> {
+        // An Envoy with static clusters cannot be given the clusters that fail over.
+        let takes_part = |player: &Player| {
+            !player.subject.is_server() && !matches!(player.subject.kind, Kind::Envoy { delta: false })
+        };
+        let clients = self.players.iter().filter(|player| takes_part(player));
+        let services = clients.map(|player| player.subject.service()).collect::<Result<Vec<_>, _>>()?;
+        let is_split = |player: &Player| {
+            let now = player.tally.recent(NOW);
+            let (own, fresh) = (now.percent_from(OWN_ZONE), now.percent_from(routes::FRESH));
+            !takes_part(player) || (own > 70.0 && fresh > 10.0 && own + fresh > 99.0)
+        };
+        routes::publish_canary(self.federation, &services)?;
+        let came = self.until(WITHIN, is_split).await?;
+        // Skip the calls that began while the route changed.
+        let came_at = self.mark();
+        self.until_since(&came_at, WITHIN, |since| since.answers() >= STRAGGLERS).await?;
+        let before = self.mark();
+        self.federation.set(HOME, Some(Readiness::Unready))?;
+        let moved = self.until_clients(|now| now.percent_from(HOME) == 0.0).await?;
+        self.federation.set(HOME, Some(Readiness::Ready))?;
+        let back = self.until(WITHIN, is_split).await?;
+        for (index, player) in self.players.iter_mut().enumerate().filter(|(_, player)| takes_part(player)) {
+            let since = player.tally.total().since(&before[index]);
+            let (passed, what) = match (came[index], moved[index], back[index]) {
+                (Some(_), Some(moved), Some(back)) => (
+                    in_time(Some(moved)) && since.failures() == 0,
+                    format!("failed over after {}, failed back after {}", seconds(moved), seconds(back)),
+                ),
+                (None, ..) => (false, "calls did not follow the route".to_owned()),
+                (_, None, _) => (false, "calls did not fail over".to_owned()),
+                (.., None) => (false, "calls did not fail back".to_owned()),
+            };
+            player.found("fails over and back under a route that splits", passed, format!("{what}; {since}"));
+        }
+        routes::remove(self.federation)?;
+        self.until_clients(|now| now.percent_from(OWN_ZONE) >= 95.0).await?;
         self.print_new_checks();
         Ok(())
     }
