@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, anyhow};
 use portolan_topology::diagnostic::nearest;
-use portolan_topology::topology::Topology;
+use portolan_topology::topology::FullTopology;
 use tokio::runtime::Runtime;
 use tokio::time::Instant;
 
@@ -55,11 +55,11 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     }
 }
 
-fn load_all(arguments: &Arguments) -> Result<Vec<(Experiment, Topology)>, Refusal> {
+fn load_all(arguments: &Arguments) -> Result<Vec<(Experiment, FullTopology)>, Refusal> {
     if arguments.keep && arguments.scenarios.len() > 1 {
         return Err(Refusal::usage("--keep needs a single scenario".to_owned()));
     }
-    let mut loaded: Vec<(Experiment, Topology)> = Vec::new();
+    let mut loaded: Vec<(Experiment, FullTopology)> = Vec::new();
     for given in &arguments.scenarios {
         let (scenario, topology) = load(given, arguments)?;
         if loaded.iter().any(|(other, _)| other.name == scenario.name) {
@@ -73,7 +73,7 @@ fn load_all(arguments: &Arguments) -> Result<Vec<(Experiment, Topology)>, Refusa
     Ok(loaded)
 }
 
-fn run_all(arguments: &Arguments, loaded: Vec<(Experiment, Topology)>) -> anyhow::Result<bool> {
+fn run_all(arguments: &Arguments, loaded: Vec<(Experiment, FullTopology)>) -> anyhow::Result<bool> {
     let terminal = &mut Terminal::new();
     // First, because package registries are unreachable from the namespace.
     let installed = install_all(&loaded, (!arguments.inside).then_some(terminal))?;
@@ -121,7 +121,7 @@ fn run_one(job: Job, terminal: &mut Terminal) -> anyhow::Result<Vec<Outcome>> {
     Runtime::new().context("cannot start the async runtime")?.block_on(execute(job, terminal))
 }
 
-fn install_all(loaded: &[(Experiment, Topology)], terminal: Option<&Terminal>) -> anyhow::Result<Installed> {
+fn install_all(loaded: &[(Experiment, FullTopology)], terminal: Option<&Terminal>) -> anyhow::Result<Installed> {
     let mut installed = Installed::new();
     for kind in loaded.iter().flat_map(|(scenario, _)| scenario.kinds()) {
         let Some(recipe) = kind.recipe().filter(|_| !installed.contains_key(&kind)) else { continue };
@@ -161,7 +161,7 @@ impl From<portolan_topology::diagnostic::Diagnostics> for Refusal {
     }
 }
 
-fn load(given: &str, arguments: &Arguments) -> Result<(Experiment, Topology), Refusal> {
+fn load(given: &str, arguments: &Arguments) -> Result<(Experiment, FullTopology), Refusal> {
     let (file, text) = match builtin::find(given) {
         Some(builtin) => (builtin.file(), builtin.text.to_owned()),
         None if !Path::new(given).exists() && !given.contains(['/', '.']) => {
@@ -189,7 +189,7 @@ fn load(given: &str, arguments: &Arguments) -> Result<(Experiment, Topology), Re
             )));
         }
     };
-    let (topology, _) = Topology::parse(&topology_file, &topology_text)?;
+    let (topology, _) = FullTopology::parse(&topology_file, &topology_text)?;
     let scenario = Experiment::parse_for(&file, &text, &topology, &arguments.clients)?;
     Ok((scenario, topology))
 }

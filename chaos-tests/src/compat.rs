@@ -88,6 +88,7 @@ impl From<&Scenario> for Experiment {
             policies,
             block_peers,
             detect,
+            routes: Vec::new(),
             replicas: 1,
             rtt: false,
             steps: steps.into_iter().map(event).collect(),
@@ -101,6 +102,7 @@ impl Experiment {
     /// Converts to a [`Scenario`], if that can express all of it.
     pub(crate) fn into_scenario(self) -> Option<Scenario> {
         let lossless = !self.needs_network()
+            && self.routes.is_empty()
             && self.services.iter().all(|service| *service == service.to_public().into())
             && self.clients.iter().all(|group| *group == group.to_public().into());
         let services = self.services.iter().map(ServiceSpec::to_public).collect();

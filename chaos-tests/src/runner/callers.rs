@@ -48,11 +48,12 @@ impl Callers<'_> {
     }
 
     async fn one(&self, index: usize) -> anyhow::Result<Started> {
-        let (site, host) = (&self.layout.site.clients[index], self.layout.clients[index]);
-        let job = host.job.map(|job| anyhow::Ok((job, connect(site, self.paths)?))).transpose()?;
+        let (site, host) = (&self.layout.site.clients[index], &self.layout.clients[index]);
+        let channel = || connect(site, &host.dial, self.paths);
+        let job = host.job.map(|job| anyhow::Ok((job, channel()?))).transpose()?;
         let client = |source| Client { site: site.clone(), source, start: host.start, scale: host.scale, job };
         let Some([listen, admin]) = host.process else {
-            return Ok(Started { client: client(Source::local(site, self.paths)?), process: None, envoy: None });
+            return Ok(Started { client: client(Source::Local(channel()?)), process: None, envoy: None });
         };
         let name = format!("{}-{}-{index}", host.kind, place(&site.locality));
         let bootstrap = self.paths.bootstrap(&name);
@@ -63,7 +64,7 @@ impl Callers<'_> {
             Network::on_host(self.network, listen.ip(), launch)
         };
         let folder = || self.installed.get(&host.kind).with_context(|| format!("{} is not installed", host.kind));
-        let (target, timeout) = (format!("xds:///{}", site.group.service), site.group.timeout);
+        let (target, timeout) = (format!("xds:///{}", host.dial), site.group.timeout);
         let ours = |flags: &[String]| {
             let first = ["call".to_owned(), format!("--timeout-ms={}", timeout.as_millis())];
             (self.portolan.ours().to_owned(), [&first, flags].concat())
@@ -115,7 +116,8 @@ impl Callers<'_> {
         let printed = self.portolan.run(&arguments).await?;
         let mut bootstrap: Value = serde_json::from_str(&printed).context("`portolan bootstrap` did not print JSON")?;
         if let Some(service) = self.scenario.services.iter().find(|it| is_envoy && it.id == site.group.service) {
-            let name = format!("{}:{}", service.id, service.port);
+            let dial = &self.layout.clients[index].dial;
+            let name = if dial.contains(':') { dial.clone() } else { format!("{dial}:{}", service.port) };
             let routes = json!({"route_config_name": name, "config_source": envoy::over_ads()});
             bootstrap["static_resources"]["listeners"] = json!([envoy::listener(listen, ("rds", routes), true)]);
         }

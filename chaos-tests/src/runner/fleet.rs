@@ -21,7 +21,7 @@ use super::site::{Site, place};
 use crate::backend::LISTENING;
 use crate::lifeline::FINISH;
 use crate::poll::Poller;
-use crate::scenario::{Experiment, Part, Target};
+use crate::scenario::{Experiment, Part, Route, Target};
 use crate::sockets;
 
 /// How long a process may take to come up, on a busy machine.
@@ -276,6 +276,11 @@ impl Fleet {
     /// Adds the unlisted backends of `service` to the manifests, and returns their number.
     pub(crate) fn scale_up(&self, service: &ServiceId, ready_after: Duration) -> anyhow::Result<usize> {
         self.kubelet.scale_up(service, ready_after).context("cannot write manifests")
+    }
+
+    /// Creates or replaces a service's route.
+    pub(crate) fn route(&self, route: &Route) -> anyhow::Result<()> {
+        self.kubelet.route(route).context("cannot write manifests")
     }
 
     /// Fails if a process exited unexpectedly.

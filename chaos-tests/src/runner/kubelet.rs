@@ -14,7 +14,7 @@ use portolan_topology::names::{ClusterName, ServiceId};
 use super::manifests::{self, Pod, Readiness};
 use super::portolan::RunPaths;
 use super::site::Site;
-use crate::scenario::{Change, Experiment};
+use crate::scenario::{Change, Experiment, Route};
 
 /// A shared handle.
 #[derive(Debug, Clone)]
@@ -36,6 +36,8 @@ struct State {
     readiness: Vec<Option<Readiness>>,
     /// By backend: whether its process runs.
     running: Vec<bool>,
+    /// The manifest of each service's current route.
+    routes: BTreeMap<ServiceId, String>,
     /// The files last written for each cluster.
     written: BTreeMap<ClusterName, BTreeMap<String, String>>,
     /// Clusters whose manifests are not updated.
@@ -50,6 +52,7 @@ impl Kubelet {
         let state = State {
             unlisted: added_later(&site, &scenario),
             starting: Vec::new(),
+            routes: scenario.routes.iter().map(|route| (route.service.clone(), route.manifest.clone())).collect(),
             site,
             paths,
             scenario,
@@ -73,6 +76,13 @@ impl Kubelet {
         for backend in backends {
             state.readiness[*backend] = readiness;
         }
+        state.write()
+    }
+
+    /// Creates or replaces a route in each cluster that has its service.
+    pub(super) fn route(&self, route: &Route) -> io::Result<()> {
+        let mut state = self.state.lock();
+        state.routes.insert(route.service.clone(), route.manifest.clone());
         state.write()
     }
 
@@ -179,13 +189,20 @@ impl State {
             let mut files = BTreeMap::new();
             let plane = self.site.control_planes.iter().find(|plane| plane.cluster == *cluster);
             for service in &self.scenario.services {
-                let Some(pods) = services.get(&service.id) else { continue };
+                let owners = std::iter::once(&service.id).chain(&service.pods_of);
+                let selected: Vec<&Vec<Pod>> = owners.filter_map(|owner| services.get(owner)).collect();
+                if selected.is_empty() {
+                    continue;
+                }
+                let pods: Vec<Pod> = selected.into_iter().flatten().cloned().collect();
                 let capacity = self.scenario.capacity(&service.id);
                 let declared = capacity
                     .zip(plane)
                     .filter(|(it, plane)| it.declared_in.iter().any(|scope| scope.contains(&plane.locality)));
                 let declared = declared.map(|(capacity, _)| capacity.calls_per_second);
-                files.extend(manifests::with_capacity(&service.id, service.port, declared, pods));
+                files.extend(manifests::with_capacity(&service.id, service.port, declared, &pods));
+                let route = self.routes.get(&service.id);
+                files.extend(route.map(|route| (format!("{}.route.yaml", service.id), route.clone())));
             }
             let written = self.written.entry(cluster.clone()).or_default();
             manifests::write(&self.paths.manifests(cluster), files, written)?;

@@ -21,9 +21,11 @@ pub(crate) struct Layout {
     pub clients: Vec<ClientHost>,
 }
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 pub(crate) struct ClientHost {
     pub kind: Kind,
+    /// The name that it dials, without `xds:///`.
+    pub dial: String,
     pub start: Duration,
     /// Multiplies its rates.
     pub scale: f64,
@@ -65,7 +67,8 @@ impl Layout {
                 let host = addresses.host();
                 process = Some([addresses.port(host, None)?, addresses.port(host, None)?]);
             }
-            hosts.push(ClientHost { kind, start: group.start, scale: group.scale, job: group.job, process });
+            let dial = group.dial.clone();
+            hosts.push(ClientHost { kind, dial, start: group.start, scale: group.scale, job: group.job, process });
         }
         // Some gRPC libraries cannot use mTLS to reach a control plane.
         for plane in site.control_planes.iter_mut().filter(|_| hosts.iter().any(|host| host.process.is_some())) {

@@ -16,6 +16,7 @@ pub(crate) mod network;
 pub(crate) mod policy;
 pub(crate) mod portolan;
 pub(crate) mod process;
+mod readings;
 pub(crate) mod run;
 mod site;
 mod steps;

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use portolan_topology::topology::Topology;
+use parking_lot::Mutex;
+use portolan_topology::topology::{FullTopology, Topology};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -25,7 +26,7 @@ use super::process::Launch;
 use super::site::Site;
 use super::steps::{Stage, scope_of_interest};
 use super::timeline::{self, Cue};
-use super::{leases, live};
+use super::{leases, live, readings};
 use crate::measure::{Arrival, Backend, BackendId, Client, Record};
 use crate::report::{self, Verdict};
 use crate::runner::load::{Clients, Load};
@@ -62,6 +63,7 @@ pub struct Options {
 /// Runs a scenario, and returns whether every expectation held. Only the report is left behind.
 pub async fn run(options: Options, terminal: &mut Terminal) -> anyhow::Result<bool> {
     let Options { scenario, topology, portolan, keep, report, seed } = options;
+    let topology = Arc::new(topology).into();
     let job = Job { scenario: (&scenario).into(), topology, portolan, keep, report, seed, installed: Installed::new() };
     Ok(execute(job, terminal).await?.iter().all(|outcome| outcome.held))
 }
@@ -70,7 +72,7 @@ pub async fn run(options: Options, terminal: &mut Terminal) -> anyhow::Result<bo
 #[derive(Debug)]
 pub(crate) struct Job {
     pub scenario: Experiment,
-    pub topology: Topology,
+    pub topology: FullTopology,
     pub portolan: Option<PathBuf>,
     pub keep: bool,
     pub report: PathBuf,
@@ -273,7 +275,7 @@ impl Run {
         let done = CancellationToken::new();
         let writes = self.scenario.probes_writes().then(|| self.policy.probe(zero, done.child_token()));
         terminal.begin(self.scenario.duration);
-        let mut removed = Vec::new();
+        let (mut removed, reported) = (Vec::new(), Mutex::default());
         {
             let mut stage = Stage {
                 scenario: &self.scenario,
@@ -311,8 +313,10 @@ impl Run {
             tokio::select! {
                 done = steps => done?,
                 () = drawing => {}
+                () = readings::take(&self.scenario, &self.policy, zero, &reported) => {}
             }
         }
+        self.observed.readings = reported.into_inner();
         terminal.end();
         self.observed.duration = zero.elapsed();
         if let Some(load) = self.load.as_ref().filter(|_| !self.options.keep) {

@@ -1,11 +1,14 @@
 //! The addresses of all processes of a run, allocated once before any starts.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 
 use anyhow::Context;
+use portolan_topology::document::{Fields, read_one};
 use portolan_topology::names::{ClusterName, Locality, ServiceId};
-use portolan_topology::topology::Topology;
+use portolan_topology::topology::{FullTopology, Topology};
+use serde_json::{Value, json};
 
 use super::addresses::Addresses;
 use super::portolan::{Portolan, RunPaths};
@@ -125,13 +128,13 @@ impl Site {
     /// Creates the run's directories, topology file and certificates, before any process starts.
     pub(crate) async fn prepare(
         &self,
-        topology: &Topology,
+        topology: &FullTopology,
         portolan: &Portolan,
         paths: &RunPaths,
     ) -> anyhow::Result<()> {
         let clusters = self.control_planes.iter().map(|plane| &plane.cluster);
         paths.make(clusters).context("cannot create the run's directories")?;
-        std::fs::write(paths.topology(), self.rewritten(topology).to_yaml()).context("cannot write the topology")?;
+        std::fs::write(paths.topology(), self.topology_file(topology)?).context("cannot write the topology")?;
         let (certs, topology) = (paths.certs().display().to_string(), paths.topology().display().to_string());
         // The certificates name the real addresses, even if the topology advertises unused ones.
         let hosts: Vec<String> = self.control_planes.iter().map(|plane| plane.xds.ip().to_string()).collect();
@@ -139,6 +142,20 @@ impl Site {
         let arguments: Vec<&str> = ["certs", "dev", &certs, "--topology", &topology].into_iter().chain(names).collect();
         portolan.run(&arguments).await?;
         Ok(())
+    }
+
+    fn topology_file(&self, topology: &FullTopology) -> anyhow::Result<String> {
+        let text = self.rewritten(topology).to_yaml();
+        if topology.boundaries.is_empty() {
+            return Ok(text);
+        }
+        let mut boundaries: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        for (region, boundary) in &topology.boundaries {
+            boundaries.entry(boundary).or_default().push(region.as_str());
+        }
+        let mut file: Value = read_one("the topology", &text, Fields::Any)?;
+        file["spec"]["boundaries"] = json!(boundaries);
+        Ok(format!("{file:#}"))
     }
 
     /// The topology with the run's addresses. All clusters share one network, so gateways are removed.

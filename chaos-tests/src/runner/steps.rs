@@ -98,6 +98,10 @@ impl Stage<'_> {
                 self.load.set(demand);
                 String::new()
             }
+            Change::Route(route) => {
+                self.fleet.route(route)?;
+                String::new()
+            }
             Change::ScaleUp { service, ready_after, .. } => {
                 format!("{} backends added", self.fleet.scale_up(service, *ready_after)?)
             }

@@ -14,9 +14,9 @@ use super::document as doc;
 use super::expectations::Expectations;
 use super::experiment::{Capacity, Change, ClientGroup, Demand, Event, Experiment, ServiceSpec, localities};
 use super::fault::Faults;
-use super::job;
 use super::model::{Action, Target};
 use super::roles::{Roles, service};
+use super::{job, route};
 use crate::clients::Kind;
 use crate::measure::Window;
 
@@ -50,7 +50,7 @@ pub(super) fn check(file: doc::File, topology: &Topology, kinds: &[Kind], report
     }
     let services = services(&spec.services, &roles, report);
     let ids: Vec<ServiceId> = services.iter().map(|service| service.id.clone()).collect();
-    let mut clients = clients(&spec.clients, &ids, duration, &roles, report);
+    let mut clients = clients(&spec.clients, &services, duration, &roles, report);
     for group in clients.iter_mut().filter(|_| !kinds.is_empty()) {
         let named = std::mem::replace(&mut group.kinds, distinct(kinds));
         if services.iter().any(|service| service.id == group.service && service.capacity.is_some()) {
@@ -61,6 +61,7 @@ pub(super) fn check(file: doc::File, topology: &Topology, kinds: &[Kind], report
     let document = |policy, report: &mut Report| policy_document(policy, &ids, &retried, &roles, report);
     let mut policies: Vec<String> = spec.policies.iter().filter_map(|policy| document(policy, report)).collect();
     policies_for_retries(&retried, &mut policies);
+    let routes = route::all(&spec.routes, &services, report);
     let steps = steps(&spec.steps, &services, &retried, &roles, duration, report);
     let (name, duration, detect) = (name?, duration?, detect?);
     let whole = steps.len() == spec.steps.len() && services.len() == spec.services.len();
@@ -71,6 +72,7 @@ pub(super) fn check(file: doc::File, topology: &Topology, kinds: &[Kind], report
         replicas: spec.replicas.map_or(1, |replicas| *replicas),
         rtt: spec.rtt,
         policies,
+        routes,
         block_peers: spec.block == doc::Block::Peers,
         detect,
         steps,
@@ -146,7 +148,8 @@ fn services(list: &[doc::Service], roles: &Roles<'_>, report: &mut Report) -> Ve
     }
     let mut checked = Vec::new();
     for raw in list {
-        at_least_one(&raw.backends_per_zone, report);
+        raw.backends_per_zone.iter().for_each(|count| at_least_one(count, report));
+        let pods_of = pods_of(raw, list, &ids, report);
         let latency = raw.latency.as_ref().map_or(Some(Duration::ZERO), |text| time(text, report));
         let within = optional(raw.within.as_ref(), |text| roles.scope(text, report));
         let calls = optional(raw.calls.as_ref(), |text| service(text, &ids, report));
@@ -157,8 +160,15 @@ fn services(list: &[doc::Service], roles: &Roles<'_>, report: &mut Report) -> Ve
             raw.zones.iter().filter_map(|zone| Some((roles.scope(&zone.scope, report)?, zone.backends))).collect();
         let capacity = raw.capacity.as_ref().map(|raw| capacity(raw, roles, report));
         if let (Ok(id), Some(latency), Some(within), Some(calls)) = (raw.name.parse(), latency, within, calls) {
-            let (port, backends_per_zone) = (*raw.port, *raw.backends_per_zone);
-            checked.push(ServiceSpec { id, port, backends_per_zone, latency, within, calls, zones, capacity });
+            let (port, backends_per_zone) = (*raw.port, raw.backends_per_zone.map_or(0, |count| *count));
+            let own = ServiceSpec { id, port, backends_per_zone, latency, within, calls, zones, capacity, pods_of };
+            let bare = ServiceSpec { pods_of: own.pods_of.clone(), ..ServiceSpec::new(own.id.clone(), port, 0) };
+            if let Some(pods_of) = raw.pods_of.as_ref().filter(|_| own != bare) {
+                report
+                    .error(pods_of.span, format!("`{}` has `podsOf`, and also describes backends of its own", own.id))
+                    .expected("only `name` and `port` beside `podsOf`");
+            }
+            checked.push(own);
         }
     }
     for raw in list {
@@ -170,6 +180,27 @@ fn services(list: &[doc::Service], roles: &Roles<'_>, report: &mut Report) -> Ve
         }
     }
     checked
+}
+
+/// The services whose backends `raw` selects.
+fn pods_of(raw: &doc::Service, all: &[doc::Service], ids: &[ServiceId], report: &mut Report) -> Vec<ServiceId> {
+    let names: &[Spanned<String>] = raw.pods_of.as_ref().map_or(&[], |names| names);
+    if names.is_empty() && raw.backends_per_zone.is_none() {
+        report
+            .error(raw.name.span, format!("`{}` has no backends", *raw.name))
+            .expected("`backendsPerZone`, or at least one service in `podsOf`");
+    }
+    let owner = |name: &Spanned<String>| {
+        let id = service(name, ids, report)?;
+        let is_foreign = raw.name.parse::<ServiceId>().is_ok_and(|own| own.namespace() != id.namespace());
+        if is_foreign || all.iter().any(|other| *other.name == **name && other.pods_of.is_some()) {
+            report
+                .error(name.span, format!("`{}` cannot select the backends of `{id}`", *raw.name))
+                .expected("a service with `backendsPerZone` in the same namespace");
+        }
+        Some(id)
+    };
+    names.iter().filter_map(owner).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 fn capacity(capacity: &doc::Capacity, roles: &Roles<'_>, report: &mut Report) -> Capacity {
@@ -213,11 +244,12 @@ fn distinct(kinds: &[Kind]) -> Vec<Kind> {
 
 fn clients(
     list: &[doc::Clients],
-    ids: &[ServiceId],
+    services: &[ServiceSpec],
     duration: Option<Duration>,
     roles: &Roles<'_>,
     report: &mut Report,
 ) -> Vec<ClientGroup> {
+    let ids: Vec<ServiceId> = services.iter().map(|service| service.id.clone()).collect();
     let mut checked = Vec::new();
     for raw in list {
         if let Some(per_zone) = &raw.per_zone {
@@ -235,8 +267,12 @@ fn clients(
         }
         let timeout = raw.timeout.as_ref().map_or(Some(Duration::from_secs(1)), |text| positive(text, report));
         let within = optional(raw.within.as_ref(), |text| roles.scope(text, report));
-        if let (Some(service), Some(timeout), Some(within)) = (service(&raw.service, ids, report), timeout, within) {
+        if let (Some(service), Some(timeout), Some(within)) = (service(&raw.service, &ids, report), timeout, within) {
+            if let Some((name, called)) = raw.dial.as_ref().zip(services.iter().find(|it| it.id == service)) {
+                route::check_dialed(name, called, report);
+            }
             checked.push(ClientGroup {
+                dial: raw.dial.as_ref().map_or_else(|| service.to_string(), |name| name.value.clone()),
                 service,
                 per_zone: raw.per_zone.map_or(1, |per_zone| *per_zone),
                 rate: *raw.rate,
@@ -328,6 +364,9 @@ fn action(
         actions.push(self::scale(scale, &ids, services, report));
     }
     let mut actions: Vec<Option<Change>> = actions.into_iter().map(|action| action.map(Change::Basic)).collect();
+    if let Some(raw) = &step.route {
+        actions.push(route::check(raw, services, report).map(Change::Route));
+    }
     if let Some(raw) = &step.scale_up {
         actions.push(scale_up(raw, earlier, &ids, services, report));
     }
@@ -347,8 +386,8 @@ fn action(
     actions.extend(Faults { roles, services: &ids, earlier }.actions(step, report));
     if actions.len() != 1 {
         report.error(step.span, format!("the step `{}` has {} actions", *step.name, actions.len())).expected(
-            "exactly one of `kill`, `restart`, `degrade`, `drain`, `undrain`, `policy`, `scale`, `scaleUp`, `delete`, \
-                 `demand`, `partition`, `loss`, `delay`, `errors`, `slow`, `pause`, `flap`, `heal`",
+            "exactly one of `kill`, `restart`, `degrade`, `drain`, `undrain`, `policy`, `route`, `scale`, `scaleUp`, \
+                 `delete`, `demand`, `partition`, `loss`, `delay`, `errors`, `slow`, `pause`, `flap`, `heal`",
         );
         return None;
     }
@@ -426,7 +465,6 @@ fn scale_up(
 ) -> Option<Change> {
     let id = service(&raw.service, ids, report)?;
     let to = services.iter().find(|service| service.id == id)?.backends_per_zone;
-    at_least_one(&raw.from, report);
     if *raw.from > to {
         report
             .error(raw.from.span, format!("cannot scale up from {} to {to} backends per zone", *raw.from))
@@ -466,7 +504,7 @@ fn policy_document(
         fields.entry("retry").or_insert_with(|| json!({}));
     }
     let document = policy_yaml(name, service.namespace(), &value);
-    if let Err(refused) = policy::document::parse_extended("the policy", &document, Some(roles.topology())) {
+    if let Err(refused) = policy::document::parse_model("the policy", &document, Some(roles.topology())) {
         for error in refused.iter() {
             report.error(spec.span, error.message.clone()).expected.clone_from(&error.expected);
         }

@@ -35,6 +35,8 @@ pub(super) struct Spec {
     #[serde(default)]
     pub(super) policies: List<Spanned<serde_json::Value>>,
     #[serde(default)]
+    pub(super) routes: List<Route>,
+    #[serde(default)]
     pub(super) block: Block,
     pub(super) detect: Option<Spanned<String>>,
     pub(super) replicas: Option<Spanned<u16>>,
@@ -61,13 +63,31 @@ pub(super) enum Block {
 pub(super) struct Service {
     pub(super) name: Spanned<String>,
     pub(super) port: Spanned<u16>,
-    pub(super) backends_per_zone: Spanned<u16>,
+    pub(super) backends_per_zone: Option<Spanned<u16>>,
+    pub(super) pods_of: Option<Spanned<List<Spanned<String>>>>,
     pub(super) latency: Option<Spanned<String>>,
     pub(super) within: Option<Spanned<ScopeText>>,
     pub(super) calls: Option<Spanned<String>>,
     #[serde(default)]
     pub(super) zones: List<Zone>,
     pub(super) capacity: Option<Capacity>,
+}
+
+#[derive(Debug, serde::Deserialize)]
+pub(super) struct Route {
+    pub(super) service: Spanned<String>,
+    #[serde(default)]
+    pub(super) kind: RouteKind,
+    pub(super) rules: List<Spanned<serde_json::Value>>,
+}
+
+#[derive(Debug, Default, serde::Deserialize, serde::Serialize)]
+pub(super) enum RouteKind {
+    #[default]
+    #[serde(rename = "GRPCRoute")]
+    Grpc,
+    #[serde(rename = "HTTPRoute")]
+    Http,
 }
 
 #[derive(Debug, serde::Deserialize)]
@@ -91,6 +111,7 @@ pub(super) struct Capacity {
 #[serde(rename_all = "camelCase")]
 pub(super) struct Clients {
     pub(super) service: Spanned<String>,
+    pub(super) dial: Option<Spanned<String>>,
     pub(super) per_zone: Option<Spanned<u16>>,
     pub(super) rate: Spanned<f64>,
     pub(super) timeout: Option<Spanned<String>>,
@@ -127,6 +148,7 @@ pub(super) struct Step {
     pub(super) drain: Option<Drain>,
     pub(super) undrain: Option<Undrain>,
     pub(super) policy: Option<Spanned<serde_json::Value>>,
+    pub(super) route: Option<Route>,
     pub(super) scale: Option<Spanned<Scale>>,
     pub(super) scale_up: Option<ScaleUp>,
     pub(super) delete: Option<Delete>,
@@ -344,9 +366,42 @@ pub(super) struct Expectation {
     pub(super) success_percent: Option<Success>,
     pub(super) utilization_percent: Option<Utilization>,
     pub(super) as_predicted: Option<AsPredicted>,
+    pub(super) answered_percent: Option<Spanned<Answered>>,
+    pub(super) drained: Option<Drained>,
+    pub(super) problem: Option<Problem>,
+    pub(super) no_problems: Option<Spanned<bool>>,
     #[serde(default)]
     pub(super) per_kind: bool,
     pub(super) kinds: Option<Spanned<List<Kind>>>,
+}
+
+#[derive(Debug, serde::Deserialize)]
+pub(super) struct Answered {
+    pub(super) by: Option<Spanned<String>>,
+    pub(super) scope: Option<Spanned<ScopeText>>,
+    pub(super) min: Option<f64>,
+    pub(super) max: Option<f64>,
+}
+
+#[derive(Debug, serde::Deserialize)]
+pub(super) struct Drained {
+    pub(super) scope: Spanned<ScopeText>,
+    pub(super) status: ConditionStatus,
+    pub(super) reason: Option<String>,
+}
+
+/// The status of a condition. The variants are spelled as in the admin API.
+#[derive(Debug, Clone, Copy, serde::Deserialize)]
+pub(crate) enum ConditionStatus {
+    True,
+    False,
+    Unknown,
+}
+
+#[derive(Debug, serde::Deserialize)]
+pub(super) struct Problem {
+    pub(super) kind: String,
+    pub(super) mentions: Option<String>,
 }
 
 #[derive(Debug, serde::Deserialize)]

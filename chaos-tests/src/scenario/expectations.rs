@@ -20,7 +20,8 @@ use crate::measure::Window;
 
 const KINDS: &str = "exactly one of `inZoneSharePercent`, `regionShares`, `clusterShares`, `movedWithin`, `failed`, \
                      `rampsBackOver`, `p99Within`, `processGone`, `writesWithin`, `historyKept`, `maxOverMean`, \
-                     `successPercent`, `utilizationPercent`, `asPredicted`";
+                     `successPercent`, `utilizationPercent`, `asPredicted`, `answeredPercent`, `drained`, \
+                     `problem`, `noProblems`";
 
 /// The default minimum number of steps in a ramp.
 const RAMP_STEPS: usize = 5;
@@ -72,6 +73,7 @@ impl Expectations<'_> {
             goal,
             Goal::Utilization { .. }
                 | Goal::AsPredicted { .. }
+                | Goal::Reports { .. }
                 | Goal::Basic(ProcessGone { .. } | WritesWithin { .. } | HistoryKept)
         ) {
             report
@@ -126,7 +128,8 @@ impl Expectations<'_> {
         let mut wanted: Vec<Option<Wanted>> = Vec::new();
         let tolerance_points = raw.tolerance_points.map_or(3.0, |points| *points);
         if let Some(bounds) = &raw.in_zone_share_percent {
-            wanted.push(in_zone(bounds, report));
+            let bounds = percent_bounds(bounds.min, bounds.max, bounds.span, report);
+            wanted.push(bounds.map(|(min, max)| Wanted::InZoneSharePercent { min, max }));
         }
         if let Some(shares) = &raw.region_shares {
             wanted.push(self.region_shares(shares, clients_in, tolerance_points, report));
@@ -228,6 +231,10 @@ impl Expectations<'_> {
                 tolerance_points,
             }));
         }
+        if let Some(raw) = &raw.answered_percent {
+            wanted.push(self.answered(raw, ids, report));
+        }
+        wanted.extend(self.claims(raw, clients_in, report));
         if wanted.len() != 1 {
             let message = format!("the expectation `{}` has {} checks", *raw.name, wanted.len());
             report.error(raw.span, message).expected(KINDS);
@@ -255,7 +262,7 @@ impl Expectations<'_> {
         found
     }
 
-    fn must_be_true(&self, flag: &Spanned<bool>, report: &mut Report) {
+    pub(super) fn must_be_true(&self, flag: &Spanned<bool>, report: &mut Report) {
         if !flag.value {
             report
                 .error(flag.span, "`false` disables the check")
@@ -377,6 +384,22 @@ impl Expectations<'_> {
         Some(Goal::Utilization { service, max_percent: *raw.max, within, over })
     }
 
+    fn answered(&self, raw: &Spanned<doc::Answered>, ids: &[ServiceId], report: &mut Report) -> Option<Goal> {
+        if raw.by.is_none() && raw.scope.is_none() {
+            report.error(raw.span, "`answeredPercent` selects no backends").expected("`by`, `scope` or both");
+        }
+        let by = optional(raw.by.as_ref(), |text| service(text, ids, report))?;
+        let owner = self.scenario.services.iter().find(|it| Some(&it.id) == by.as_ref());
+        if let Some((text, other)) = raw.by.as_ref().zip(owner.and_then(|it| it.pods_of.first())) {
+            report
+                .error(text.span, format!("`{}` has no backends of its own", **text))
+                .expected(format!("a service with `backendsPerZone`, such as `{other}`"));
+        }
+        let scope = optional(raw.scope.as_ref(), |text| self.roles.scope(text, report))?;
+        let (min, max) = percent_bounds(raw.min, raw.max, raw.span, report)?;
+        Some(Goal::Answered { by, scope, min, max })
+    }
+
     fn enough_calls(&self, expectation: &Check, span: Span, report: &mut Report) {
         let each = expectation.kinds.as_ref().map_or(vec![None], |kinds| kinds.iter().copied().map(Some).collect());
         let mut counts = each.into_iter().filter_map(|kind| self.measured_calls(expectation, kind));
@@ -410,6 +433,8 @@ impl Expectations<'_> {
             Goal::AsPredicted { service, within, .. } => {
                 (calls(None, Some(service), settled(within)), FEWEST_CALLS_BEHIND_A_SHARE)
             }
+            Goal::Answered { .. } => (count(clients_in, window), FEWEST_CALLS),
+            Goal::Reports { .. } => return None,
             Goal::Basic(wanted) => match wanted {
                 Wanted::InZoneSharePercent { .. } | Wanted::RegionShares { .. } | Wanted::ClusterShares { .. } => {
                     (count(clients_in, window), FEWEST_CALLS_BEHIND_A_SHARE)
@@ -443,18 +468,15 @@ fn success(raw: &doc::Success, report: &mut Report) -> Option<Success> {
     })
 }
 
-fn in_zone(bounds: &Spanned<doc::Bounds>, report: &mut Report) -> Option<Wanted> {
-    let (min, max) = (bounds.min.unwrap_or(0.0), bounds.max.unwrap_or(100.0));
+fn percent_bounds(min: Option<f64>, max: Option<f64>, span: Span, report: &mut Report) -> Option<(f64, f64)> {
+    let is_unbounded = min.is_none() && max.is_none();
+    let (min, max) = (min.unwrap_or(0.0), max.unwrap_or(100.0));
     let percents = 0.0..=100.0;
-    if (bounds.min.is_none() && bounds.max.is_none())
-        || !percents.contains(&min)
-        || !percents.contains(&max)
-        || min > max
-    {
-        report.error(bounds.span, "invalid bounds").expected("`min`, `max` or both, from 0 to 100");
+    if is_unbounded || !percents.contains(&min) || !percents.contains(&max) || min > max {
+        report.error(span, "invalid bounds").expected("`min`, `max` or both, from 0 to 100");
         return None;
     }
-    Some(Wanted::InZoneSharePercent { min, max })
+    Some((min, max))
 }
 
 fn step_of(window: &Between) -> Option<usize> {

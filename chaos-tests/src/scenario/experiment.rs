@@ -4,13 +4,15 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
-use portolan_topology::names::{Locality, ServiceId};
+use portolan_topology::names::{ClusterName, Locality, ServiceId};
 use portolan_topology::policy::Scope;
 use portolan_topology::topology::Topology;
 
+use super::claim::Claim;
 use super::fault::Fault;
 use super::job::Job;
 use super::model::{Action, Between, Target, Wanted, describe};
+use super::route::Route;
 use crate::clients::Kind;
 use crate::measure::Window;
 use crate::wording::spoken;
@@ -22,6 +24,7 @@ pub struct Experiment {
     pub(crate) services: Vec<ServiceSpec>,
     pub(crate) clients: Vec<ClientGroup>,
     pub(crate) policies: Vec<String>,
+    pub(crate) routes: Vec<Route>,
     pub(crate) block_peers: bool,
     pub(crate) detect: Duration,
     /// Control plane replicas in each cluster.
@@ -47,12 +50,14 @@ pub(crate) struct ServiceSpec {
     /// Overrides of `backends_per_zone`. The last match applies.
     pub zones: Vec<(Scope, u16)>,
     pub capacity: Option<Capacity>,
+    /// The services whose backends it selects, if it has none of its own.
+    pub pods_of: Vec<ServiceId>,
 }
 
 impl ServiceSpec {
     pub(crate) fn new(id: ServiceId, port: u16, backends_per_zone: u16) -> Self {
-        let (latency, zones) = Default::default();
-        Self { id, port, backends_per_zone, latency, within: None, calls: None, zones, capacity: None }
+        let (latency, zones, pods_of) = Default::default();
+        Self { id, port, backends_per_zone, latency, within: None, calls: None, zones, capacity: None, pods_of }
     }
 
     /// Each of its localities, with the number of backends there.
@@ -79,6 +84,8 @@ pub(crate) struct Capacity {
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct ClientGroup {
     pub service: ServiceId,
+    /// The name that they dial, without `xds:///`.
+    pub dial: String,
     pub per_zone: u16,
     /// Calls per second from each client.
     pub rate: f64,
@@ -99,6 +106,7 @@ impl ClientGroup {
     /// One Rust client in each zone.
     pub(crate) fn new(service: ServiceId, rate: f64) -> Self {
         Self {
+            dial: service.to_string(),
             service,
             per_zone: 1,
             rate,
@@ -135,6 +143,7 @@ pub(crate) enum Change {
         faults: Vec<usize>,
     },
     Demand(Demand),
+    Route(Route),
     /// Adds each zone's backends beyond the first `from` to the manifests, which omit them until this step.
     ScaleUp {
         service: ServiceId,
@@ -201,6 +210,18 @@ pub(crate) enum Goal {
         within: Duration,
         tolerance_points: f64,
     },
+    /// Bounds on the percentage of successful calls that are answered by backends of the service `by` in `scope`.
+    Answered {
+        by: Option<ServiceId>,
+        scope: Option<Scope>,
+        min: f64,
+        max: f64,
+    },
+    /// The control plane of each of `clusters` reports `claim` throughout the window.
+    Reports {
+        claim: Claim,
+        clusters: BTreeSet<ClusterName>,
+    },
 }
 
 /// At least `min_percent` of the calls that start `within` after the window's start, or later, succeed.
@@ -234,6 +255,7 @@ impl Experiment {
             services: Vec::new(),
             clients: Vec::new(),
             policies: Vec::new(),
+            routes: Vec::new(),
             block_peers: false,
             detect: Duration::ZERO,
             replicas: 1,
@@ -337,6 +359,7 @@ impl fmt::Display for Change {
             Self::Basic(action) => action.fmt(f),
             Self::Fault(fault) => fault.fmt(f),
             Self::Flap { every, .. } => write!(f, "flap every {}", spoken(*every)),
+            Self::Route(route) => write!(f, "set the route of {}", route.service),
             Self::Heal { .. } => f.write_str("heal"),
             #[cfg(feature = "suites")]
             Self::External(description) => f.write_str(description),

@@ -5,6 +5,7 @@
 
 pub mod builtin;
 mod check;
+mod claim;
 mod document;
 mod expectations;
 mod experiment;
@@ -12,6 +13,7 @@ mod fault;
 mod job;
 mod model;
 mod roles;
+mod route;
 
 #[cfg(test)]
 mod tests;
@@ -20,12 +22,14 @@ use portolan_topology::diagnostic::{Diagnostics, Source, Span};
 use portolan_topology::document::{self as documents, Fields};
 use portolan_topology::topology::Topology;
 
+pub(crate) use claim::Claim;
 pub(crate) use document::Part;
 pub use experiment::Experiment;
 pub(crate) use experiment::{Change, Check, ClientGroup, Demand, Event, Goal, ServiceSpec, Success, localities};
 pub(crate) use fault::{Effect, Fault, Impairment};
 pub(crate) use job::Job;
 pub use model::{Action, Between, Clients, Expectation, Scenario, Service, Step, Target, Wanted};
+pub(crate) use route::Route;
 
 use crate::clients::Kind;
 

@@ -215,6 +215,9 @@ fn a_scenario_is_refused_rather_than_read_without_its_new_fields() {
         ("rate: 200", "rate: 200, kinds: [envoy]"),
         ("backendsPerZone: 2", "backendsPerZone: 2, capacity: {callsPerSecond: 5}"),
         ("duration: 50s", "duration: 50s\n  rtt: true"),
+        ("duration: 50s", "duration: 50s\n  routes: [{service: checkout.shop, rules: [{}]}]"),
+        ("rate: 200", "rate: 200, dial: checkout.shop.svc.cluster.local"),
+        ("backendsPerZone: 2}", "backendsPerZone: 2}, {name: all.shop, port: 1, podsOf: [checkout.shop]}"),
         ("restart: {scope: $lost}", "pause: {scope: $lost}"),
         ("movedWithin: 1s", "movedWithin: 1s, perKind: true"),
     ] {
@@ -244,6 +247,35 @@ fn errors_in_faults_and_their_expectations_are_explained() {
         "expect: [{name: e, utilizationPercent: {service: checkout.shop, max: 90}}]".to_owned(),
         "expect: [{name: e, perKind: true, historyKept: true}]".to_owned(),
         "expect: [{name: e, kinds: [grpcio], failed: {max: 0}}]".to_owned(),
+    ];
+    insta::assert_snapshot!(invalid.map(|fields| experiment(&fields).unwrap_err()).join("\n"));
+}
+
+#[test]
+fn errors_in_routes_names_and_reports_are_explained() {
+    let route = |rule: &str| format!("routes: [{{service: checkout.shop, rules: [{rule}]}}]");
+    let service = |fields: &str| {
+        format!("services: [{{name: checkout.shop, port: 1, {fields}}}, {{name: a.b, port: 1, backendsPerZone: 1}}]")
+    };
+    let dial = |name: &str| format!("clients: [{{service: checkout.shop, rate: 99, dial: '{name}'}}]");
+    let expect = |check: &str| format!("expect: [{{name: e, {check}}}]");
+    let invalid = [
+        route("{backendRef: []}"),
+        route("{backendRefs: [{name: chekout, port: 8080}]}"),
+        route("{backendRefs: [{name: checkout, port: 80}]}"),
+        "routes: [{service: checkout.shop, rules: []}, {service: checkout.shop, rules: []}]".to_owned(),
+        service("podsOf: []"),
+        service("podsOf: [a.b]"),
+        "services: [{name: checkout.shop, port: 1, backendsPerZone: 1}, \
+         {name: a.shop, port: 1, podsOf: [checkout.shop], latency: 1s}]"
+            .to_owned(),
+        dial("cart.shop.svc.cluster.local"),
+        dial("checkout.shop:80"),
+        expect("answeredPercent: {min: 1}"),
+        expect("answeredPercent: {scope: $home}"),
+        expect("drained: {scope: $home, status: Unknown}"),
+        expect("clientsIn: {region: last}, noProblems: true"),
+        expect("perKind: true, problem: {kind: no_endpoints}"),
     ];
     insta::assert_snapshot!(invalid.map(|fields| experiment(&fields).unwrap_err()).join("\n"));
 }

@@ -78,7 +78,7 @@ impl Planes {
             plane.plaintext = Some(addresses.port(plane.xds.ip(), None)?);
         }
         let paths = RunPaths(lab.folder.clone());
-        site.prepare(&topology, &lab.portolan, &paths).await?;
+        site.prepare(&Arc::new(topology).into(), &lab.portolan, &paths).await?;
         let (builds, processes) = (vec![lab.portolan.clone(); count], (0..count).map(|_| None).collect());
         Ok(Self { scenario, site, paths, builds, addresses, processes })
     }

@@ -2,6 +2,7 @@
 
 mod observed;
 mod prediction;
+mod reading;
 
 #[cfg(test)]
 mod tests;
@@ -26,6 +27,7 @@ pub use crate::wording::{list, percents, spoken};
 pub(crate) use observed::Observations;
 pub use observed::{Ended, Observed, StepTime, Trouble, Write, after_step};
 pub(crate) use prediction::Prediction;
+pub(crate) use reading::Reading;
 
 /// The result of one expectation.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -125,6 +127,11 @@ impl Evaluator<'_> {
                 let settled = Window::new(window.from + *within, window.until.min(self.scenario.duration));
                 self.as_predicted(service, *step, *tolerance_points, settled)
             }
+            Goal::Answered { by, scope, min, max } => self.answered(by.as_ref(), scope.as_ref(), *min, *max, &calls),
+            Goal::Reports { claim, clusters } => {
+                let (held, measured) = reading::evaluate(claim, clusters, window, &self.observed.readings);
+                (held, measured, format!("{claim}, throughout"))
+            }
         };
         let name = self.kind.map_or_else(|| expectation.name.clone(), |kind| format!("{} ({kind})", expectation.name));
         evaluation.outcomes.push(Outcome { name, held, measured, wanted });
@@ -162,6 +169,31 @@ impl Evaluator<'_> {
             None => "; did not recover".to_owned(),
         };
         (percent >= goal.min_percent, format!("{percent:.2}% of {} calls{recovered}", counted.len()), wanted)
+    }
+
+    fn answered(
+        &self,
+        by: Option<&ServiceId>,
+        scope: Option<&Scope>,
+        min: f64,
+        max: f64,
+        calls: &Selection,
+    ) -> (bool, String, String) {
+        let service = by.map(|service| format!(" by {service}")).unwrap_or_default();
+        let place = scope.map(|scope| format!(" in {scope}")).unwrap_or_default();
+        let wanted = format!("{}{service}{place}", bounds(min, max));
+        let answers = self.record.select(calls).filter(|call| call.ok).filter_map(|call| call.backend);
+        let (mut matching, mut count) = (0_usize, 0_usize);
+        for backend in answers.map(|id| self.record.backend(id)) {
+            let is_inside = scope.is_none_or(|scope| scope.contains(&backend.locality));
+            matching += usize::from(is_inside && by.is_none_or(|service| *service == backend.service));
+            count += 1;
+        }
+        if count < FEWEST_CALLS {
+            return unseen(count, wanted);
+        }
+        let percent = 100.0 * matching as f64 / count as f64;
+        ((min..=max).contains(&percent), format!("{percent:.2}% of {count} calls"), wanted)
     }
 
     fn utilization(

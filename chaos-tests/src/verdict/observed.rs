@@ -6,6 +6,7 @@ use std::time::Duration;
 use portolan_topology::names::ServiceId;
 
 use super::prediction::Prediction;
+use super::reading::Reading;
 use crate::clients::Kind;
 use crate::measure::{Arrival, ClientId, Record, Window};
 
@@ -44,6 +45,8 @@ pub(crate) struct Observations {
     pub arrivals: Vec<Arrival>,
     /// What `portolan what-if` predicted, by step and service.
     pub predictions: BTreeMap<(usize, ServiceId), Prediction>,
+    /// What the control planes reported.
+    pub readings: Vec<Reading>,
 }
 
 impl Observations {

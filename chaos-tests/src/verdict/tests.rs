@@ -227,3 +227,67 @@ expect: [{{name: e, utilizationPercent: {{service: checkout.shop, max: 100, {goa
     assert!(expect("within: 40s", &busy).starts_with("e: false: 150.0% in us-east"));
     assert_eq!(expect("within: 0s", &idle), "e: false: only 0 calls, too few to evaluate");
 }
+
+#[test]
+fn answers_are_counted_by_the_service_and_place_of_their_backend() {
+    let mut observed = Observations::from(&fixtures::region_loss());
+    observed.record.backends[1].service = "next.shop".parse().unwrap();
+    let expect = |goal: &str, observed: &Observations| {
+        let fields = format!(
+            "services: [{{name: checkout.shop, port: 1, backendsPerZone: 1}}, {{name: next.shop, port: 1, backendsPerZone: 1}}]
+expect: [{{name: e, from: 12s, until: 22s, clientsIn: $home, answeredPercent: {goal}}}]"
+        );
+        evaluated(&fields, observed).remove(0)
+    };
+    assert_eq!(expect("{by: next.shop, min: 70, max: 70}", &observed), "e: true: 70.00% of 5000 calls");
+    assert_eq!(expect("{scope: {region: eu-west}, max: 0}", &observed), "e: false: 30.00% of 5000 calls");
+    assert_eq!(expect("{by: next.shop, scope: {region: eu-west}, min: 1}", &observed), "e: false: 0.00% of 5000 calls");
+    observed.record.calls.iter_mut().for_each(|call| call.ok = false);
+    assert_eq!(expect("{by: next.shop, max: 0}", &observed), "e: false: only 0 calls, too few to evaluate");
+}
+
+#[test]
+fn a_control_plane_must_answer_in_the_window_and_always_as_expected() {
+    use serde_json::{Value, json};
+    let expect = |check: &str, outputs: &[Result<Value, String>]| {
+        let command: &[&str] =
+            if check.starts_with("drained") { &["policy", "list", "-o", "json"] } else { &["status", "-o", "json"] };
+        // One reading a second from 9 s, so the first is before the window.
+        let reading = |(at, output): (u64, &Result<Value, String>)| {
+            let (asked, answered) = (ms(at * 1_000), ms(at * 1_000 + 50));
+            Reading { command, cluster: "use1".parse().unwrap(), asked, answered, output: output.clone() }
+        };
+        let observed = Observations { readings: (9..).zip(outputs).map(reading).collect(), ..Observations::default() };
+        let steps = "steps: [{name: a, at: 1s, drain: {scope: $home}}]";
+        evaluated(&format!("{steps}\nexpect: [{{name: e, from: 10s, {check}}}]"), &observed).remove(0)
+    };
+    let healthy = || Ok(json!({}));
+    let outage = || Ok(json!({"problems": [{"kind": "no_endpoints", "message": "a.b is down"}]}));
+    let problem = "problem: {kind: no_endpoints, mentions: a.b}";
+    assert_eq!(expect(problem, &[healthy(), outage(), outage()]), "e: true: in all 2 answers");
+    assert_eq!(expect(problem, &[outage(), outage(), healthy()]), "e: false: use1 at 11 s: no problems");
+    assert_eq!(expect(problem, &[outage()]), "e: false: no answer from use1 in the window");
+    for other in ["problem: {kind: no_endpoints, mentions: c.d}", "problem: {kind: other}", "noProblems: true"] {
+        assert_eq!(expect(other, &[healthy(), outage()]), "e: false: use1 at 10 s: no_endpoints: a.b is down");
+    }
+    assert_eq!(expect("noProblems: true", &[healthy(), Err("refused".to_owned())]), "e: false: use1 at 10 s: refused");
+
+    let others = json!({
+        "gatewayTroubles": [{"object": "GRPCRoute b/a", "reason": "UnsupportedValue", "message": "no"}],
+        "serviceNotes": {"a.b": ["odd"]},
+    });
+    let listed = "e: false: use1 at 10 s: UnsupportedValue: GRPCRoute b/a: no; note: a.b: odd";
+    assert_eq!(expect("noProblems: true", &[healthy(), Ok(others)]), listed);
+
+    let drain = |zone: &str| {
+        let condition = json!({"type": "Drained", "status": "Unknown", "reason": "OpenCalls", "message": "one"});
+        Ok(json!({"items": [{"spec": {"scope": {"zone": zone}}, "status": {"conditions": [condition]}}]}))
+    };
+    let drained =
+        |fields: &str, zone| expect(&format!("drained: {{scope: $home, {fields}}}"), &[healthy(), drain(zone)]);
+    assert_eq!(drained("status: Unknown, reason: OpenCalls", "us-east-1a"), "e: true: in all 1 answers");
+    assert_eq!(drained("status: Unknown", "us-east-1b"), "e: false: use1 at 10 s: there is no such drain");
+    for other in ["status: 'True'", "status: Unknown, reason: Measuring"] {
+        assert_eq!(drained(other, "us-east-1a"), "e: false: use1 at 10 s: Unknown (OpenCalls): one");
+    }
+}

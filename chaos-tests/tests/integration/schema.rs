@@ -114,6 +114,22 @@ steps: [{name: s, at: 1s, pause: {scope: all, what: [backends], count: 1, unread
 steps: [{name: s, at: 1s, flap: {step: fault, every: 2s}}]
 ---
 steps: [{name: s, at: 1s, heal: {step: fault}}]
+---
+services: [{name: cart.shop, port: 8080, podsOf: [next.shop]}, {name: next.shop, port: 8080, backendsPerZone: 1}]
+clients: [{service: cart.shop, rate: 200, dial: cart.shop.svc.cluster.local}]
+expect: [{name: e, answeredPercent: {by: next.shop, min: 50}}]
+---
+routes: [{service: cart.shop, kind: HTTPRoute, rules: [{backendRefs: [{name: cart, port: 8080}]}]}]
+services: [{name: idle.shop, port: 1, backendsPerZone: 1}, {name: cart.shop, port: 8080, backendsPerZone: 1}]
+steps: [{name: s, at: 1s, route: {service: cart.shop, kind: HTTPRoute, rules: [{backendRefs: []}]}}]
+expect: [{name: e, answeredPercent: {scope: $lost, max: 50}}]
+---
+steps: [{name: s, at: 1s, drain: {scope: $lost}}]
+expect: [{name: e, drained: {scope: $lost, status: Unknown, reason: OpenCalls}}]
+---
+expect: [{name: e, problem: {kind: no_endpoints, mentions: cart}}]
+---
+expect: [{name: e, noProblems: true}]
 ";
 
 fn documents(text: &str) -> Vec<Value> {
@@ -161,7 +177,7 @@ fn the_reference_page_matches_the_schema() {
     let mut rows: Vec<&str> = table.split_inclusive('\n').collect();
     let header = rows[..2].concat();
     // The items of these lists get their own tables.
-    for list in ["services", "clients", "steps", "expect"] {
+    for list in ["services", "routes", "clients", "steps", "expect"] {
         let prefix = format!("| `spec.{list}[].");
         let own = rows.extract_if(.., |row| row.starts_with(&prefix)).map(|row| row.replacen(&prefix, "| `", 1));
         assert_section(PAGE, list, &(header.clone() + &own.collect::<String>()));

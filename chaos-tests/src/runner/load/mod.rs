@@ -61,16 +61,12 @@ pub(crate) enum Source {
     Piped(Piped),
 }
 
-/// A new channel in the runner's process, from the client's locality to its service.
-pub(super) fn connect(client: &ClientSite, paths: &RunPaths) -> anyhow::Result<Caller> {
-    Caller::connect(&format!("xds:///{}", client.group.service), &paths.bootstrap(&place(&client.locality)))
+/// A new channel in the runner's process, from the client's locality to the name `dial`.
+pub(super) fn connect(client: &ClientSite, dial: &str, paths: &RunPaths) -> anyhow::Result<Caller> {
+    Caller::connect(&format!("xds:///{dial}"), &paths.bootstrap(&place(&client.locality)))
 }
 
 impl Source {
-    pub(super) fn local(client: &ClientSite, paths: &RunPaths) -> anyhow::Result<Self> {
-        connect(client, paths).map(Self::Local)
-    }
-
     /// One call, and its attempts if the client reports them.
     pub(crate) async fn call(&self, timeout: Duration) -> (Result<CallReply, String>, Vec<Sent>) {
         match self {
@@ -119,7 +115,7 @@ impl Clients {
         let local = |site: &ClientSite| {
             anyhow::Ok(Client {
                 site: site.clone(),
-                source: Source::local(site, paths)?,
+                source: Source::Local(connect(site, &site.group.service.to_string(), paths)?),
                 start: Duration::ZERO,
                 scale: 1.0,
                 job: None,

@@ -85,7 +85,7 @@ impl Rig {
         let (portolan, paths) = (Portolan::new(None)?, RunPaths(folder));
         // The backends need options that scenarios do not have, so they are started here.
         let site = Arc::new(Site { backends: Vec::new(), ..Site::clone(&layout.site) });
-        site.prepare(&topology, &portolan, &paths).await?;
+        site.prepare(&Arc::new(topology).into(), &portolan, &paths).await?;
         let mut fleet = Fleet::new(Arc::clone(&site), Arc::clone(&scenario), portolan.clone(), paths.clone(), None);
         fleet.start().await?;
         let writer = PolicyWriter { site: Arc::clone(&site), portolan: portolan.clone(), paths: paths.clone() };

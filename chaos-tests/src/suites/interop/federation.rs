@@ -132,7 +132,7 @@ impl Federation {
         let site = Arc::new(site);
         let paths = RunPaths(folder.to_owned());
         let portolan = Portolan::new(None).context("cannot find the path of this executable")?;
-        site.prepare(&topology, &portolan, &paths).await?;
+        site.prepare(&Arc::new(topology).into(), &portolan, &paths).await?;
         let mut services = Vec::new();
         let mut servers = BTreeMap::new();
         for subject in subjects {
