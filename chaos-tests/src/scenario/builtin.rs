@@ -34,7 +34,7 @@ pub const ALL: &[Builtin] = builtin![
     "scale-down"
 ];
 
-/// The scenarios with faults that leave pods Ready, or with finite capacity. Most name stock clients.
+/// The other scenarios. Most name stock clients.
 const MORE: &[Builtin] = builtin![
     "zone-unreachable",
     "zone-failing",
@@ -78,7 +78,16 @@ const MORE: &[Builtin] = builtin![
     "demand-step",
     "three-regions-spill",
     "all-regions-busy",
-    "what-if"
+    "what-if",
+    "canary-release",
+    "route-edit-rejected",
+    "route-allowed-regions",
+    "drain-under-route",
+    "drain-cluster-local",
+    "drain-open-stream",
+    "service-outage",
+    "policy-loosens-regions",
+    "boundary-holds"
 ];
 
 macro_rules! topologies {
@@ -93,7 +102,8 @@ pub(crate) const TOPOLOGIES: &[(&str, &str, &str)] = topologies![
     "topologies/three-zones.yaml",
     "topologies/four-regions.yaml",
     "topologies/five-regions.yaml",
-    "topologies/six-clusters.yaml"
+    "topologies/six-clusters.yaml",
+    "topologies/two-boundaries.yaml"
 ];
 
 /// Every built-in scenario. [`Experiment::parse`](super::Experiment::parse) accepts them all.
