@@ -17,6 +17,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::transport::Server;
 
+use crate::addressing::{self, RemoteHosts};
 use crate::coordinator::{Command, Coordinator, Inputs, Memory};
 use crate::disk::Disk;
 use crate::error::StartError;
@@ -72,11 +73,18 @@ pub struct Options {
     /// The topology with all fields. It replaces [`Self::topology`].
     #[doc(hidden)]
     pub full_topology: Option<watch::Receiver<Arc<FullTopology>>>,
+    /// The IP families and hostnames of the local services.
+    #[doc(hidden)]
+    pub addressing: addressing::Changes,
 }
+
+// These impls are public API. The locks on the changed keys prevent the auto impls, but a panic leaves the keys valid.
+impl std::panic::UnwindSafe for Options {}
+impl std::panic::RefUnwindSafe for Options {}
 
 impl Default for Options {
     fn default() -> Self {
-        Self { topology: watch::Sender::default().subscribe(), full_topology: None }
+        Self { topology: watch::Sender::default().subscribe(), full_topology: None, addressing: addressing::unknown() }
     }
 }
 
@@ -84,6 +92,7 @@ impl Default for Options {
 pub struct Federation {
     commands: mpsc::UnboundedSender<Command>,
     remote: tracked::Receiver<Remote, Part>,
+    hosts: tracked::Receiver<RemoteHosts, ServiceId>,
     peer_addr: SocketAddr,
     refusals: Arc<Refusals>,
     policy: Policy,
@@ -121,6 +130,13 @@ impl Federation {
     #[must_use]
     pub fn remote_changes(&self) -> tracked::Receiver<Remote, Part> {
         self.remote.clone()
+    }
+
+    /// The hostnames in the endpoint lists of [`Federation::remote`]. They are updated before their lists.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn remote_hosts(&self) -> tracked::Receiver<RemoteHosts, ServiceId> {
+        self.hosts.clone()
     }
 
     /// Asks for the endpoint lists of these service ports wherever they are, and no others. A later call replaces an
@@ -306,6 +322,7 @@ pub async fn start_with(
         node,
         replicas,
         topology: topology.clone(),
+        addressing: options.addressing,
         links: Links::default(),
         events,
         gossip,
@@ -344,7 +361,7 @@ pub async fn start_with(
     };
     let outputs = &coordinator.outputs;
     let (demand, nacked, needs) = (outputs.demand.subscribe(), outputs.nacked.subscribe(), outputs.needs.subscribe());
-    let caught_up = outputs.caught_up.subscribe();
+    let (caught_up, hosts) = (outputs.caught_up.subscribe(), outputs.hosts.subscribe());
     let origin = origin_of(&topology.borrow(), &shared.cluster);
     let lists = ListService::new(shared.clone(), outputs.published.subscribe(), origin);
 
@@ -398,6 +415,7 @@ pub async fn start_with(
     Ok(Federation {
         commands,
         remote,
+        hosts,
         peer_addr,
         refusals,
         policy,

@@ -4,6 +4,8 @@
 //! clusters. The network, the disk and the random source are injected, and time comes from tokio. Wall clocks are never
 //! compared. [`SimulatedMember`] runs only the gossip, for simulated fleets that are too large for real connections.
 
+#[doc(hidden)]
+pub mod addressing;
 pub mod certs;
 mod coordinator;
 pub mod disk;

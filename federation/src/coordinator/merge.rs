@@ -83,6 +83,7 @@ impl Coordinator {
         let detector = &self.detector;
         let liveness =
             |cluster: &ClusterName| Some((*detector.states().get(cluster)?, detector.monitor.last_heard(cluster)));
+        self.outputs.hosts.edit(|hosts| self.lists.update_hosts(hosts));
         self.outputs.remote.edit(|snapshot| {
             let parts = self.merger.update_snapshot(snapshot, liveness, now);
             let lists = self.lists.update_snapshot(&mut snapshot.lists).into_iter();

@@ -95,6 +95,7 @@ pub(crate) struct Inputs {
 #[derive(Default)]
 pub(crate) struct Outputs {
     remote: tracked::Sender<Remote, Part>,
+    pub(crate) hosts: tracked::Sender<crate::addressing::RemoteHosts, ServiceId>,
     /// The published state, for the endpoint list server.
     pub(crate) published: tracked::Sender<Published, ServiceId>,
     /// The demand of all clients of this cluster.

@@ -160,6 +160,7 @@ pub(super) fn unconnected(
 ) -> anyhow::Result<(Coordinator, watch::Receiver<Arc<Remote>>)> {
     let (node, memory) = (NodeName::new("0")?, Memory::default());
     let shared = Arc::new(Shared {
+        addressing: crate::addressing::unknown(),
         cluster,
         replicas: Replicas::new(node.clone(), Vec::new())?,
         node,

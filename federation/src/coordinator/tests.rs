@@ -156,6 +156,7 @@ impl Simulation {
         let ((events, peers), (gossip, messages)) = (mpsc::channel(256), mpsc::channel(256));
         let memory = Memory::default();
         let shared = Arc::new(Shared {
+            addressing: crate::addressing::unknown(),
             cluster: name(cluster),
             replicas: Replicas::new(node.clone(), all).unwrap(),
             node,

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use super::held::{Gossiped, HeldList};
 use super::resource::{self, List, Origin};
 use super::subscribe::{ListEvent, Response, Subscriptions, Update};
+use crate::addressing::{Family, RemoteHosts};
 use crate::error::StartError;
 use crate::gossip::key::Key;
 use crate::gossip::state::{GossipState, GossipStates};
@@ -162,7 +163,9 @@ impl Lists {
             lists.push((key.1, subscribed && self.subscribing));
         }
         self.subscriptions.update(cluster, lists, |port| {
-            Some(self.held.get(&(cluster.clone(), port.clone()))?.version.clone()).filter(|version| !version.is_empty())
+            let entry = self.held.get(&(cluster.clone(), port.clone()))?;
+            let first = entry.list.list().endpoints.values().flatten().next();
+            Some((entry.version.clone(), first.map(|endpoint| Family::of(endpoint.address.ip()))))
         });
     }
 
@@ -272,6 +275,15 @@ impl Lists {
     /// Whether a list has changed since the last [`Lists::update_snapshot`].
     pub(crate) fn has_changed(&self) -> bool {
         !self.changed.is_empty()
+    }
+
+    /// Updates `hosts`, and returns the services that differ. Call it before [`Lists::update_snapshot`].
+    pub(crate) fn update_hosts(&self, hosts: &mut RemoteHosts) -> Selection<ServiceId> {
+        let differs = |key: &&ListKey| {
+            let now = self.held.get(*key).map(|entry| entry.list.list().hosts.clone()).filter(|now| !now.is_empty());
+            put(hosts, (*key).clone(), now.clone()) != now
+        };
+        self.changed.iter().filter(differs).map(|(_, port)| port.service.clone()).collect()
     }
 
     /// Updates `snapshot`, which the rest of the control plane sees, and returns the lists that differ.

@@ -200,7 +200,12 @@ mod tests {
             shard: None,
         };
         let endpoints = (!hosts.is_empty()).then(|| (None, hosts.iter().map(endpoint).collect()));
-        List { synced, stamp: stamp(sequence, hosts.len() as u64), endpoints: endpoints.into_iter().collect() }
+        List {
+            synced,
+            stamp: stamp(sequence, hosts.len() as u64),
+            endpoints: endpoints.into_iter().collect(),
+            ..List::default()
+        }
     }
 
     fn counts(sequence: u64, count: u64) -> Gossiped {

@@ -39,7 +39,8 @@ impl Patch {
             let new = all.iter().filter(|it| removed.contains(&it.address) || !has(before, zone, it));
             (zone.clone(), new.cloned().collect())
         });
-        let added = List { synced: list.synced, stamp: list.stamp, endpoints: added.collect() };
+        let added =
+            List { synced: list.synced, stamp: list.stamp, endpoints: added.collect(), hosts: list.hosts.clone() };
         let size = |list: &List| list.endpoints.values().map(Vec::len).sum::<usize>();
         (2 * (removed.len() + size(&added)) < size(list)).then_some(Self { removed, added })
     }

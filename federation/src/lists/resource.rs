@@ -1,5 +1,5 @@
 //! An endpoint list as an xDS resource: a `ClusterLoadAssignment` named like `checkout.shop:8080`, with the publisher's
-//! sync status and stamp in the resource's metadata.
+//! sync status, its stamp and any hostnames in the resource's metadata.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -20,12 +20,19 @@ use portolan_topology::service::{Endpoint, EndpointsByZone, Health, Shard};
 use prost::Message;
 use xxhash_rust::xxh3::Xxh3Default;
 
+use crate::addressing::Hosts;
 use crate::gossip::value::{ServiceStamp, Version};
 
 /// The one type that control planes ask each other for.
 pub(crate) const TYPE_URL: &str = "type.googleapis.com/envoy.config.endpoint.v3.ClusterLoadAssignment";
 /// Our part of a resource's metadata.
 pub(super) const METADATA: &str = "portolan.dev";
+/// The metadata field with `HOSTNAME=ADDRESS` pairs, separated by spaces.
+const HOSTS: &str = "hostnames";
+/// The client feature of a subscriber that reads hostnames. Others could not verify a patch whose version covers them.
+pub(super) const HOSTS_FEATURE: &str = "portolan.dev/list-hostnames";
+/// The dynamic parameter of a subscription that names the subscriber's only IP family.
+pub(super) const FAMILY: &str = "portolan.dev/ip-family";
 
 /// The metadata namespace and key of an endpoint's shard, the same as in resources for clients.
 const SHARD: (&str, &str) = ("envoy.lb", "shard");
@@ -38,6 +45,7 @@ pub(crate) struct List {
     /// The stamp of the service's gossiped endpoint counts.
     pub(crate) stamp: ServiceStamp,
     pub(crate) endpoints: EndpointsByZone,
+    pub(crate) hosts: Hosts,
 }
 
 /// Why a resource is not a valid list.
@@ -86,7 +94,12 @@ impl List {
                 hash.update(&[0, *health as u8]);
             }
         }
+        hash.update(self.hosts_text().as_bytes());
         format!("{:016x}", hash.digest())
+    }
+
+    fn hosts_text(&self) -> String {
+        self.hosts.iter().map(|(name, address)| format!("{name}={address}")).collect::<Vec<_>>().join(" ")
     }
 }
 
@@ -107,8 +120,9 @@ pub(crate) fn encode(name: &ServicePort, list: &List, origin: &Origin) -> Resour
         ("count", text(count)),
         ("synced", Kind::BoolValue(list.synced)),
     ];
-    let fields = fields.map(|(key, kind)| (key.to_owned(), Value { kind: Some(kind) }));
-    let metadata = Struct { fields: fields.into() };
+    let hosts = (!list.hosts.is_empty()).then(|| (HOSTS, Kind::StringValue(list.hosts_text())));
+    let fields = fields.into_iter().chain(hosts).map(|(key, kind)| (key.to_owned(), Value { kind: Some(kind) }));
+    let metadata = Struct { fields: fields.collect() };
     Resource {
         name: name.to_string(),
         version: list.version(),
@@ -135,6 +149,10 @@ pub(crate) fn decode(resource: &Resource) -> Result<(ServicePort, List), ListErr
         Some(Kind::BoolValue(synced)) => *synced,
         _ => return Err(ListError::Metadata("synced")),
     };
+    if let Some(Kind::StringValue(hosts)) = field(HOSTS) {
+        let pairs = hosts.split(' ').filter_map(|pair| pair.split_once('='));
+        list.hosts = pairs.filter_map(|(name, address)| Some((name.into(), address.parse().ok()?))).collect();
+    }
     Ok((name, list))
 }
 
@@ -263,11 +281,15 @@ pub(super) mod tests {
         });
         let zone = prop::option::of("[a-z]{1,3}").prop_map(|zone| zone.map(|zone| ZoneName::new(zone).unwrap()));
         let zones = prop::collection::btree_map(zone, endpoints, 0..3);
-        (any::<bool>(), any::<[u64; 3]>(), zones).prop_map(|(synced, [epoch, sequence, count], endpoints)| List {
-            synced,
-            stamp: ServiceStamp { version: Version { epoch, sequence }, count },
-            endpoints: endpoints.into(),
-        })
+        let hosts = prop::collection::vec(("[a-z]{1,3}".prop_map(String::into_boxed_str), any::<IpAddr>()), 0..3);
+        (any::<bool>(), any::<[u64; 3]>(), zones, hosts).prop_map(
+            |(synced, [epoch, sequence, count], endpoints, hosts)| List {
+                hosts: hosts.into(),
+                synced,
+                stamp: ServiceStamp { version: Version { epoch, sequence }, count },
+                endpoints: endpoints.into(),
+            },
+        )
     }
 
     proptest! {

@@ -18,7 +18,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::patch::{self, Patch};
-use super::resource::{self, List, Origin, TYPE_URL};
+use super::resource::{self, FAMILY, HOSTS_FEATURE, List, Origin, TYPE_URL};
+use crate::addressing::{self, Family, Hosts, with_dns_label_zones};
 use crate::gossip::publish::Published;
 use crate::peers::budget::{Budget, Charge};
 use crate::peers::{Shared, identity};
@@ -69,10 +70,12 @@ impl AggregatedDiscoveryService for ListService {
         let shared = self.shared.clone();
         let mut stream = ListStream {
             published: self.published.clone(),
+            addressing: shared.addressing.clone(),
             origin: self.origin.clone(),
             asked: BTreeMap::new(),
             due: BTreeSet::new(),
             patches: false,
+            hosts: false,
             size: 0,
             charge: shared.charge(&peer, Budget::Bytes, 0)?,
             nonce: 0,
@@ -83,6 +86,7 @@ impl AggregatedDiscoveryService for ListService {
                 let Some(first) = requests.message().await? else { return Ok(()) };
                 let node = first.node.clone().unwrap_or_default();
                 stream.patches = node.client_features.iter().any(|feature| feature == patch::FEATURE);
+                stream.hosts = node.client_features.iter().any(|feature| feature == HOSTS_FEATURE);
                 shared.admit(&peer, Some(&proto::Sender { cluster: node.cluster, node: node.id }))?;
                 stream.run(first, requests, &answers).await
             };
@@ -111,13 +115,16 @@ fn keyed(name: String) -> Name {
 /// One peer's stream.
 struct ListStream {
     published: tracked::Receiver<Published, ServiceId>,
+    addressing: addressing::Changes,
     origin: Arc<Origin>,
-    /// What is subscribed, and what was sent for it.
-    asked: BTreeMap<Name, Sent>,
+    /// What is subscribed, what was sent for it, and the only IP family in which the peer calls it.
+    asked: BTreeMap<Name, (Sent, Option<Family>)>,
     /// The names that may need a response.
     due: BTreeSet<Name>,
     /// Whether the peer reads patches.
     patches: bool,
+    /// Whether the peer reads hostnames.
+    hosts: bool,
     /// The memory of `asked`, and its charge.
     size: usize,
     charge: Charge,
@@ -157,6 +164,10 @@ impl ListStream {
                     let changed = self.published.read(|_, changed| changed);
                     self.mark(&changed);
                 }
+                () = self.addressing.next() => {
+                    let changed = self.addressing.read(|_, changed| changed);
+                    self.mark(&changed);
+                }
                 permit = answers.reserve(), if !self.due.is_empty() => {
                     let Ok(permit) = permit else { return Ok(()) };
                     if let Some(response) = self.response(&mut position) {
@@ -188,8 +199,14 @@ impl ListStream {
             let (size, name) = (SUBSCRIPTION + name.len(), keyed(name));
             self.due.insert(name.clone());
             // Subscribing again requests a resend.
-            if self.asked.insert(name, held.map_or(Sent::Nothing, |version| Sent::Version(version, None))).is_none() {
+            let sent = held.map_or(Sent::Nothing, |version| Sent::Version(version, None));
+            if self.asked.insert(name, (sent, None)).is_none() {
                 self.size += size;
+            }
+        }
+        for locator in request.resource_locators_subscribe {
+            if let Some((_, family)) = self.asked.get_mut(&keyed(locator.name)) {
+                *family = locator.dynamic_parameters.get(FAMILY).and_then(|name| Family::named(name));
             }
         }
         for name in request.resource_names_unsubscribe.into_iter().map(keyed) {
@@ -202,19 +219,27 @@ impl ListStream {
     /// The next response, for the due names from `position` on.
     fn response(&mut self, position: &mut Name) -> Option<DeltaDiscoveryResponse> {
         let (mut resources, mut removed_resources, mut bytes) = (Vec::new(), Vec::new(), 0);
-        let published = self.published.snapshots();
+        let (published, addressing) = (self.published.snapshots(), self.addressing.snapshots());
         while bytes < RESPONSE
             && let Some(name) = self.due.range(&*position..).next().or(self.due.first()).cloned()
         {
             self.due.remove(&name);
-            let Some(sent) = self.asked.get_mut(&name) else { continue };
+            let Some((sent, family)) = self.asked.get_mut(&name) else { continue };
             let (synced, found) = {
                 let published = published.borrow();
                 let found = name.0.as_ref().and_then(|id| Some((published.service(id)?.clone(), published.stamp(id))));
                 (published.synced, found)
             };
             let found = found.zip(name.1.parse::<ServicePort>().ok()).and_then(|((service, stamp), port)| {
-                Some((List { synced, stamp, endpoints: service.endpoints.get(&port.port)?.clone() }, service, port))
+                let known = addressing.borrow().services.get(&port.service).cloned().unwrap_or_default();
+                let second = known.second.filter(|_| known.families[1] == *family);
+                let service = second.as_ref().map_or(service, with_dns_label_zones);
+                let hosts = if self.hosts { known.hosts } else { Hosts::default() };
+                Some((
+                    List { synced, stamp, endpoints: service.endpoints.get(&port.port)?.clone(), hosts },
+                    service,
+                    port,
+                ))
             });
             match found {
                 Some((list, service, port)) => {

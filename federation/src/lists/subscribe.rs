@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use envoy_types::pb::envoy::config::core::v3::Node;
 use envoy_types::pb::envoy::service::discovery::v3::aggregated_discovery_service_client::AggregatedDiscoveryServiceClient;
-use envoy_types::pb::envoy::service::discovery::v3::{DeltaDiscoveryRequest, DeltaDiscoveryResponse};
+use envoy_types::pb::envoy::service::discovery::v3::{DeltaDiscoveryRequest, DeltaDiscoveryResponse, ResourceLocator};
 use portolan_client::xds::delta::{DeltaClient, DeltaEvent};
 use portolan_topology::changes::Selection;
 use portolan_topology::names::{ClusterName, ServicePort};
@@ -15,7 +15,8 @@ use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
 
 use super::patch::{self, Patch};
-use super::resource::{self, List, TYPE_URL};
+use super::resource::{self, FAMILY, HOSTS_FEATURE, List, TYPE_URL};
+use crate::addressing::{self, Family};
 use crate::peers::{Dialled, Routes, Shared};
 use crate::tracked;
 
@@ -46,6 +47,9 @@ pub(crate) enum Update {
     Removed,
 }
 
+/// The version of a list that is held, which is empty if unknown, and the family of its addresses.
+type Held = (String, Option<Family>);
+
 /// The streams to all clusters.
 pub(crate) struct Subscriptions {
     shared: Arc<Shared>,
@@ -64,13 +68,13 @@ impl Subscriptions {
         Self { shared, events, clusters: BTreeMap::new() }
     }
 
-    /// Subscribes to or unsubscribes from each of these lists of `cluster`. `held` gives the version of a list that is held
+    /// Subscribes to or unsubscribes from each of these lists of `cluster`. `held` describes a list that is held
     /// already, when the cluster's stream begins.
     pub(crate) fn update(
         &mut self,
         cluster: &ClusterName,
         lists: Vec<(ServicePort, bool)>,
-        held: impl Fn(&ServicePort) -> Option<String>,
+        held: impl Fn(&ServicePort) -> Option<Held>,
     ) {
         let Some(subscription) = self.clusters.get(cluster) else {
             let ports: BTreeSet<_> = lists.into_iter().filter_map(|(port, wanted)| wanted.then_some(port)).collect();
@@ -117,14 +121,18 @@ impl Subscriptions {
         &self,
         cluster: &ClusterName,
         ports: BTreeSet<ServicePort>,
-        held: impl Fn(&ServicePort) -> Option<String>,
+        held: impl Fn(&ServicePort) -> Option<Held>,
     ) -> Subscription {
-        let (id, client_features) = (self.shared.node.to_string(), vec![patch::FEATURE.to_owned()]);
+        let (id, client_features) = (self.shared.node.to_string(), vec![patch::FEATURE.into(), HOSTS_FEATURE.into()]);
         let node = Node { id, cluster: self.shared.cluster.to_string(), client_features, ..Node::default() };
         let mut delta = DeltaClient::new(TYPE_URL, node);
         delta.subscribe(ports.iter().map(ToString::to_string));
-        for (port, version) in ports.iter().filter_map(|port| Some((port, held(port)?))) {
-            delta.assume_held(port.to_string(), version);
+        let mut families = BTreeMap::new();
+        for (port, (version, family)) in ports.iter().filter_map(|port| Some((port, held(port)?))) {
+            families.insert(port.clone(), family);
+            if !version.is_empty() {
+                delta.assume_held(port.to_string(), version);
+            }
         }
         let wanted = tracked::Sender::default();
         let mut receiver = wanted.subscribe();
@@ -133,7 +141,8 @@ impl Subscriptions {
             Selection::default()
         });
         receiver.read(|_, _| ());
-        let asking = Asking { cluster: cluster.clone(), delta, wanted: receiver, events: self.events.clone() };
+        let (addressing, events) = (self.shared.addressing.clone(), self.events.clone());
+        let asking = Asking { cluster: cluster.clone(), delta, wanted: receiver, addressing, families, events };
         let name = format!("endpoint list subscription to cluster {cluster}");
         Subscription { wanted, _task: self.shared.supervisor.spawn(name, asking.run(self.shared.links.routes())) }
     }
@@ -144,6 +153,9 @@ struct Asking {
     cluster: ClusterName,
     delta: DeltaClient,
     wanted: tracked::Receiver<BTreeSet<ServicePort>, ServicePort>,
+    addressing: addressing::Changes,
+    /// The family in which each list was requested. Until the local source has synced, a held list keeps its own.
+    families: BTreeMap<ServicePort, Option<Family>>,
     events: mpsc::Sender<Response>,
 }
 
@@ -167,7 +179,7 @@ impl Asking {
         self.follow_wanted();
         let (requests, outgoing) = mpsc::unbounded_channel();
         if let Some(first) = self.delta.connected() {
-            let _ = requests.send(first);
+            let _ = requests.send(self.with_families(first));
         }
         let mut client = AggregatedDiscoveryServiceClient::new(dialled.channel).max_decoding_message_size(MESSAGE);
         let mut responses = match client.delta_aggregated_resources(UnboundedReceiverStream::new(outgoing)).await {
@@ -185,9 +197,10 @@ impl Asking {
                     Err(status) => return status,
                 },
                 () = self.wanted.next() => self.follow_wanted(),
+                () = self.addressing.next() => self.follow_families(),
             };
             for request in requested {
-                if requests.send(request).is_err() {
+                if requests.send(self.with_families(request)).is_err() {
                     return Status::unavailable("the stream is closed");
                 }
             }
@@ -197,11 +210,58 @@ impl Asking {
     /// Renews the subscription of every list that has changed, so that one which was dropped meanwhile is sent again.
     fn follow_wanted(&mut self) -> Vec<DeltaDiscoveryRequest> {
         let (changed, wanted): (Vec<String>, Vec<String>) = self.wanted.read(|wanted, changed| match changed.keys() {
-            Some(changed) => (names(changed), names(changed.intersection(wanted))),
-            None => (self.delta.subscribed().iter().cloned().collect(), names(&**wanted)),
+            Some(changed) => {
+                changed.difference(wanted).for_each(|port| _ = self.families.remove(port));
+                (names(changed), names(changed.intersection(wanted)))
+            }
+            None => {
+                self.families.retain(|port, _| wanted.contains(port));
+                (self.delta.subscribed().iter().cloned().collect(), names(&**wanted))
+            }
         });
-        let unsubscribe = self.delta.unsubscribe(changed);
-        unsubscribe.into_iter().chain(self.delta.subscribe(wanted)).collect()
+        self.resubscribe(changed, wanted)
+    }
+
+    /// Renews the subscription of every list that is now needed in another family.
+    fn follow_families(&mut self) -> Vec<DeltaDiscoveryRequest> {
+        let stale = self.addressing.read(|addressing, changed| {
+            let lists: Vec<_> = match changed.keys() {
+                Some(services) => {
+                    let ranges = services.iter().map(|service| {
+                        let [first, last] =
+                            [u16::MIN, u16::MAX].map(|port| ServicePort { service: service.clone(), port });
+                        self.families.range(first..=last)
+                    });
+                    ranges.flatten().collect()
+                }
+                None => self.families.iter().collect(),
+            };
+            let lists = lists.into_iter().filter(|_| addressing.synced);
+            names(lists.filter(|(port, asked)| addressing.only_family(&port.service) != **asked).map(|(port, _)| port))
+        });
+        self.resubscribe(stale.clone(), stale)
+    }
+
+    fn resubscribe(&mut self, dropped: Vec<String>, added: Vec<String>) -> Vec<DeltaDiscoveryRequest> {
+        let unsubscribe = self.delta.unsubscribe(dropped);
+        unsubscribe.into_iter().chain(self.delta.subscribe(added)).collect()
+    }
+
+    /// Adds the family of each new subscription, in a field that older peers ignore.
+    fn with_families(&mut self, mut request: DeltaDiscoveryRequest) -> DeltaDiscoveryRequest {
+        let addressing = self.addressing.snapshots();
+        let locator = |name: &String| {
+            let (port, addressing) = (name.parse::<ServicePort>().ok()?, addressing.borrow());
+            let needed = addressing.only_family(&port.service);
+            let family = self.families.entry(port).or_insert(needed);
+            if addressing.synced {
+                *family = needed;
+            }
+            let dynamic_parameters = [(FAMILY.to_owned(), (*family)?.name().to_owned())].into();
+            Some(ResourceLocator { name: name.clone(), dynamic_parameters })
+        };
+        request.resource_locators_subscribe = request.resource_names_subscribe.iter().filter_map(locator).collect();
+        request
     }
 
     /// Passes a response on, and returns its ACK. This is cancelled when the connection is lost. The versions count as held
@@ -252,7 +312,8 @@ mod tests {
         delta.connected();
         let (events, mut queue) = mpsc::channel(1);
         let wanted = tracked::Sender::default().subscribe();
-        let mut asking = Asking { cluster: "b".parse().unwrap(), delta, wanted, events };
+        let (addressing, families) = (addressing::unknown(), BTreeMap::new());
+        let mut asking = Asking { cluster: "b".parse().unwrap(), delta, wanted, addressing, families, events };
         for ports in ports.chunks(2) {
             let resources = ports.iter().map(|port| resource::encode(port, &List::default(), &origin())).collect();
             let response = DeltaDiscoveryResponse { type_url: TYPE_URL.to_owned(), resources, ..Default::default() };

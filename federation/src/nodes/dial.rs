@@ -317,6 +317,7 @@ mod tests {
         let credentials = Credentials::from_files(&certs::files_of(folder.path(), &cluster)).unwrap();
         let [own, newcomer] = ["n-0", "n-1"].map(|name| NodeName::new(name).unwrap());
         let shared = Arc::new(Shared {
+            addressing: crate::addressing::unknown(),
             cluster,
             node: own.clone(),
             replicas: Replicas::new(own, Vec::new()).unwrap(),

@@ -56,6 +56,7 @@ pub(crate) struct Shared {
     /// The replicas of this cluster, and whether this one publishes.
     pub(crate) replicas: Replicas,
     pub(crate) topology: watch::Receiver<Arc<Topology>>,
+    pub(crate) addressing: crate::addressing::Changes,
     pub(crate) links: Links,
     pub(crate) events: mpsc::Sender<PeerEvent>,
     /// Received gossip messages, with their senders. They are dropped when the queue is full.

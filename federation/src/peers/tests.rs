@@ -40,6 +40,7 @@ fn shared(
     let replicas = Replicas::new(own.clone(), Vec::new()).unwrap();
     replicas.set_status(proto::Publisher { epoch: 1, incarnation: 1 }, true);
     Arc::new(Shared {
+        addressing: crate::addressing::unknown(),
         cluster: name(cluster),
         node: own,
         replicas,

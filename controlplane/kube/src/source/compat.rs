@@ -5,6 +5,7 @@ use std::sync::Arc;
 use portolan_core::catalog::details::Details;
 use portolan_core::gateway::compat::snapshots;
 use portolan_core::gateway::objects::GatewayObjects;
+use portolan_federation::addressing;
 use portolan_topology::service::LocalServices;
 use tokio::sync::watch;
 
@@ -31,7 +32,13 @@ pub fn damped(source: Source) -> Source {
 impl From<Source> for Outputs {
     fn from(Source { services, gateways, status }: Source) -> Self {
         let details = watch::channel(Arc::new(Details { synced: true, ..Details::default() })).1;
-        Self { services: services.into(), details, gateways: snapshots(gateways), status }
+        Self {
+            services: services.into(),
+            details,
+            addressing: addressing::unknown(),
+            gateways: snapshots(gateways),
+            status,
+        }
     }
 }
 

@@ -153,6 +153,8 @@ async fn run(
 
 fn publish_all(state: &mut Folder, senders: &Senders) {
     publish(&senders.details, state.details());
+    let synced = state.services().synced;
+    senders.addressing.edit(|addressing| addressing.update(synced, state.take_addressing()));
     let changed = state.take_changed();
     if !changed.is_empty() {
         senders.services.edit(|shown| shown.catch_up(&state.services(), &changed));

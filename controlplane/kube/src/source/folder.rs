@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use portolan_core::catalog::details::Details;
 use portolan_core::gateway::snapshot::Snapshot;
+use portolan_federation::addressing::ServiceAddressing;
 use portolan_topology::changes::{Selection, put};
 use portolan_topology::document;
 use portolan_topology::names::ServiceId;
@@ -67,6 +68,8 @@ pub(super) struct Folder {
     changed: Selection<ServiceId>,
     gateways: Arc<Snapshot>,
     details: Arc<Details>,
+    /// See [`Folder::take_addressing`].
+    addressing: BTreeMap<ServiceId, ServiceAddressing>,
 }
 
 impl Folder {
@@ -84,6 +87,7 @@ impl Folder {
             changed: Selection::default(),
             gateways: Arc::default(),
             details: Arc::default(),
+            addressing: BTreeMap::new(),
         }
     }
 
@@ -147,7 +151,10 @@ impl Folder {
             let names = self.spread.get(&id).map_or(std::slice::from_ref(&file), Vec::as_slice);
             let manifests: Vec<_> =
                 names.iter().filter_map(|name| self.files.get(name.as_str())?.good.as_ref()).collect();
-            let Some((service, details)) = manifest::rejoin(&id, &manifests, &self.around) else { continue };
+            let Some((service, details, addressing)) = manifest::rejoin(&id, &manifests, &self.around) else {
+                continue;
+            };
+            self.addressing.insert(id.clone(), addressing);
             if details.as_ref() != self.details.services.get(&id).map(Arc::as_ref) {
                 put(&mut Arc::make_mut(&mut self.details).services, id.clone(), details.map(Arc::new));
             }
@@ -160,7 +167,10 @@ impl Folder {
 
     fn rejoin_all(&mut self) {
         let good = || self.files.iter().filter_map(|(name, file)| Some((&**name, file.good.as_ref()?)));
-        let Joined { services, details, repeated, around } = manifest::join_all(good(), &self.services.services);
+        let Joined { services, details, addressing, repeated, around } =
+            manifest::join_all(good(), &self.services.services);
+        let deleted = self.services.services.keys().filter(|id| !services.contains_key(*id));
+        self.addressing.extend(deleted.map(|id| (id.clone(), ServiceAddressing::default())).chain(addressing));
         let mut mentions: Vec<_> =
             good().flat_map(|(name, it)| it.mentions().into_iter().map(move |id| (id, name))).collect();
         mentions.sort_unstable();
@@ -187,6 +197,11 @@ impl Folder {
     /// The services that may have changed since the last call.
     pub(super) fn take_changed(&mut self) -> Selection<ServiceId> {
         std::mem::take(&mut self.changed)
+    }
+
+    /// The addressing of the services that were joined or deleted since the last call.
+    pub(super) fn take_addressing(&mut self) -> BTreeMap<ServiceId, ServiceAddressing> {
+        std::mem::take(&mut self.addressing)
     }
 
     pub(super) fn gateways(&self) -> Arc<Snapshot> {

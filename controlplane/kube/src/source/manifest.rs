@@ -16,6 +16,7 @@ use std::sync::Arc;
 use portolan_core::catalog::details::ServiceDetails;
 use portolan_core::gateway::objects::{GatewayObjects, ObjectName};
 use portolan_core::gateway::snapshot::Snapshot;
+use portolan_federation::addressing::{Family, ServiceAddressing};
 use portolan_topology::diagnostic::{Diagnostics, Report, Span, Warning};
 use portolan_topology::document::{self, Document, Fields, List, Spanned};
 use portolan_topology::names::{NameError, ServiceId, ZoneName};
@@ -24,8 +25,8 @@ use serde::{Deserialize, Deserializer};
 
 use super::details::{self, Routing, Unapplied};
 use super::objects::{
-    Family, Location, Locations, NODE_ZONE, SERVICE_NAME, Service, Settings, Slice, SliceEndpoint, SlicePort,
-    Surroundings, health, is_tcp, port_name, port_number,
+    Location, Locations, NODE_ZONE, SERVICE_NAME, Service, Settings, Slice, SliceEndpoint, SlicePort, Surroundings,
+    families, health, is_tcp, port_name, port_number,
 };
 
 /// The objects of one file. There may be thousands of files with one or two objects each, so this uses boxed slices,
@@ -125,6 +126,7 @@ pub fn join<'a>(
 pub(super) struct Joined {
     pub services: Services,
     pub details: BTreeMap<ServiceId, Arc<ServiceDetails>>,
+    pub addressing: BTreeMap<ServiceId, ServiceAddressing>,
     /// Warnings about duplicate objects and slices without a Service, by file.
     pub repeated: Vec<(String, String)>,
     pub around: Surroundings,
@@ -154,26 +156,31 @@ pub(super) fn join_all<'a>(manifests: impl IntoIterator<Item = (&'a str, &'a Man
     };
     let mut slices: Vec<&Slice> = slices.into_iter().map(|(_, slice)| slice).collect();
     slices.sort_by_key(|slice| &slice.service);
-    let mut details = BTreeMap::new();
+    let (mut details, mut addressing) = (BTreeMap::new(), BTreeMap::new());
     let local = |service: &Service| {
         let id = &service.id;
         let its = slices.partition_point(|it| it.service < *id)..slices.partition_point(|it| it.service <= *id);
         let slices = &slices[its];
-        let (service, found) = join_one(service, slices, &around);
+        let (service, found, addressed) = join_one(service, slices, &around);
+        addressing.insert(id.clone(), addressed);
         details.extend(found.map(|found| (id.clone(), Arc::new(found))));
         let service = service?;
         let same = before.get(id).filter(|before| ***before == service).cloned();
         Some((id.clone(), same.unwrap_or_else(|| Arc::new(service))))
     };
     let services = services.into_iter().filter_map(local).collect();
-    Joined { services, details, repeated: files.repeated, around }
+    Joined { services, details, addressing, repeated: files.repeated, around }
 }
 
-/// A service, unless it is only an alias, and its details if it has any.
-type JoinedService = (Option<LocalService>, Option<ServiceDetails>);
+/// A service, unless it is only an alias, its details if it has any, and its addressing.
+type JoinedService = (Option<LocalService>, Option<ServiceDetails>, ServiceAddressing);
 
 fn join_one(service: &Service, slices: &[&Slice], around: &Surroundings) -> JoinedService {
-    ((!service.unapplied.alias).then(|| around.local_service(service, slices)), details::of(service, slices))
+    let details = details::of(service, slices);
+    if service.unapplied.alias {
+        return (None, details, ServiceAddressing::default());
+    }
+    (Some(around.local_service(service, slices)), details, around.addressing(service, slices))
 }
 
 /// Joins one service from the `manifests` that mention it. They must not contain duplicate objects.
@@ -378,10 +385,10 @@ impl Reader {
             }
             ports.push(Port { number, name: port_name(port.name.as_deref()) });
         }
-        let family = object.spec.ip_families.first().and_then(|family| Family::named(family));
+        let families = families(object.spec.ip_families.iter());
         let settings = metadata.settings(report);
         let name = metadata.object_name();
-        if self.services.insert(name.clone(), Service { id, family, ports, settings, unapplied }).is_some() {
+        if self.services.insert(name.clone(), Service { id, families, ports, settings, unapplied }).is_some() {
             report.error(metadata.name.span, format!("duplicate Service {name} in this file"));
         }
     }

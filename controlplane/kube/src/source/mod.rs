@@ -24,6 +24,7 @@ use jiff::Timestamp;
 use portolan_core::catalog::details::Details;
 use portolan_core::gateway::objects::GatewayObjects;
 use portolan_core::gateway::snapshot::Snapshot;
+use portolan_federation::addressing::{self, Addressing};
 use portolan_federation::tracked;
 use portolan_topology::names::ServiceId;
 use portolan_topology::service::LocalServices;
@@ -35,12 +36,13 @@ use tokio::sync::watch;
 pub type Changes = tracked::Receiver<LocalServices, ServiceId>;
 type Services = tracked::Sender<LocalServices, ServiceId>;
 
-/// The outputs of a running source. Details are updated before their services, and the status last.
+/// The outputs of a running source. The gateways and then the status are updated after the services, and the rest before them.
 #[derive(Debug, Clone)]
 #[doc(hidden)]
 pub struct Outputs {
     pub services: Changes,
     pub details: watch::Receiver<Arc<Details>>,
+    pub addressing: addressing::Changes,
     pub gateways: watch::Receiver<Arc<Snapshot>>,
     pub status: watch::Receiver<Arc<SourceStatus>>,
 }
@@ -50,6 +52,7 @@ pub struct Outputs {
 struct Senders {
     services: Services,
     details: watch::Sender<Arc<Details>>,
+    addressing: tracked::Sender<Addressing, ServiceId>,
     gateways: watch::Sender<Arc<Snapshot>>,
     /// Feeds [`Source::gateways`]. A converting task could update it after the status.
     released_gateways: watch::Sender<Arc<GatewayObjects>>,
@@ -61,6 +64,7 @@ impl Senders {
         Outputs {
             services: self.services.subscribe(),
             details: self.details.subscribe(),
+            addressing: self.addressing.subscribe(),
             gateways: self.gateways.subscribe(),
             status: self.status.subscribe(),
         }

@@ -7,6 +7,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
+use portolan_federation::addressing::{Families, Family, ServiceAddressing};
 use portolan_topology::diagnostic::nearest;
 use portolan_topology::duration::DurationText;
 use portolan_topology::names::{ServiceId, ZoneName};
@@ -127,34 +128,18 @@ fn short(text: &str) -> String {
     shown
 }
 
-/// An IP address family.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Family {
-    V4,
-    V6,
-}
-
-impl Family {
-    /// Parses the Kubernetes name of a family.
-    pub(super) fn named(name: &str) -> Option<Self> {
-        match name {
-            "IPv4" => Some(Self::V4),
-            "IPv6" => Some(Self::V6),
-            _ => None,
-        }
-    }
-
-    fn of(address: IpAddr) -> Self {
-        if address.is_ipv4() { Self::V4 } else { Self::V6 }
-    }
+/// Parses a Service's `ipFamilies`.
+pub(super) fn families<'a>(names: impl IntoIterator<Item = &'a String>) -> Families {
+    let mut known = names.into_iter().filter_map(|name| Family::named(name));
+    let first = known.next();
+    [first, known.find(|family| Some(*family) != first)]
 }
 
 /// A Service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Service {
     pub id: ServiceId,
-    /// The first entry of `ipFamilies`, if set.
-    pub family: Option<Family>,
+    pub families: Families,
     /// The TCP ports, in the Service's order.
     pub ports: Vec<Port>,
     pub settings: Settings,
@@ -234,8 +219,23 @@ impl Surroundings {
 
     /// Joins a Service with its slices.
     pub(super) fn local_service(&self, service: &Service, slices: &[&Slice]) -> LocalService {
+        // A dual-stack Pod is listed once per family, but is one endpoint. Use the Service's first family, unless no
+        // endpoint has an address in it.
+        self.in_family(service, slices, service.families[0].filter(|family| has_family(slices, *family)))
+    }
+
+    /// What other clusters need besides [`Surroundings::local_service`].
+    pub(super) fn addressing(&self, service: &Service, slices: &[&Slice]) -> ServiceAddressing {
+        let second = service.families[1].filter(|family| has_family(slices, *family));
+        let second = second.map(|family| Arc::new(self.in_family(service, slices, Some(family))));
+        let hosts = slices.iter().flat_map(|slice| slice.hosts.iter().cloned()).collect();
+        ServiceAddressing { families: service.families, hosts, second }
+    }
+
+    /// The service with only the endpoints of `family`, or with all.
+    fn in_family(&self, service: &Service, slices: &[&Slice], family: Option<Family>) -> LocalService {
         let capacity = self.capacity(service, slices);
-        let of_port = |port: &Port| (port.number, self.endpoints(service, port, slices, capacity));
+        let of_port = |port: &Port| (port.number, self.endpoints(service, port, slices, family, capacity));
         LocalService {
             id: service.id.clone(),
             ports: service.ports.clone(),
@@ -270,13 +270,10 @@ impl Surroundings {
         service: &Service,
         port: &Port,
         slices: &[&Slice],
+        family: Option<Family>,
         capacity: Option<NonZeroU32>,
     ) -> EndpointsByZone {
-        // A dual-stack Pod is listed once per family, but is one endpoint. Use the Service's first family, unless no
-        // endpoint has an address in it.
         let is_of = |family, endpoint: &SliceEndpoint| Family::of(endpoint.address) == family;
-        let mut all = slices.iter().flat_map(|slice| &slice.endpoints);
-        let family = service.family.filter(|family| all.any(|endpoint| is_of(*family, endpoint)));
         let mut best: BTreeMap<SocketAddr, &SliceEndpoint> = BTreeMap::new();
         for slice in slices {
             // Service and slice ports are matched by name. A single port may be unnamed on both sides.
@@ -304,6 +301,10 @@ impl Surroundings {
         zones.values_mut().for_each(|endpoints| *endpoints = endpoints.clone());
         zones.into()
     }
+}
+
+fn has_family(slices: &[&Slice], family: Family) -> bool {
+    slices.iter().flat_map(|slice| &slice.endpoints).any(|endpoint| Family::of(endpoint.address) == family)
 }
 
 /// The weight for capacity `own`, given capacity `one` at weight 1, rounded to the nearest integer.
@@ -428,7 +429,7 @@ mod tests {
         let service = |family| Service {
             unapplied: Default::default(),
             id: "checkout.shop".parse().unwrap(),
-            family,
+            families: [family, None],
             ports: vec![Port { number: 80, name: None }],
             settings: Settings { capacity: NonZeroU32::new(50), ..Settings::default() },
         };
@@ -471,7 +472,7 @@ mod tests {
         let service = Service {
             unapplied: Default::default(),
             id: "checkout.shop".parse().unwrap(),
-            family: None,
+            families: [None; 2],
             ports: vec![Port { number: 80, name: None }],
             settings: Settings {
                 weight: Some(weight(2)),
@@ -513,7 +514,7 @@ mod tests {
             unapplied: Default::default(),
             id: "checkout.shop".parse().unwrap(),
             ports: vec![Port { number: 80, name: None }],
-            family: None,
+            families: [None; 2],
             settings: Settings { capacity: capacity.map(number), weight: Some(number(4)), ..Settings::default() },
         };
         let endpoint = |last, pod: &str| SliceEndpoint {
@@ -558,8 +559,13 @@ mod tests {
         };
         let read = |settings| {
             let ports = vec![Port { number: 80, name: None }];
-            let service =
-                Service { unapplied: Default::default(), id: slice.service.clone(), ports, family: None, settings };
+            let service = Service {
+                unapplied: Default::default(),
+                id: slice.service.clone(),
+                ports,
+                families: [None; 2],
+                settings,
+            };
             around.local_service(&service, &[&slice]).warmup.map(|warmup| warmup.as_secs())
         };
         assert_eq!(read(Settings::default()), Some(30));

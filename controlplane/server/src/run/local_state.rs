@@ -7,12 +7,13 @@ use portolan_core::catalog::Demand;
 use portolan_core::catalog::exports::Exports;
 use portolan_core::tasks;
 use portolan_core::tasks::changed;
+use portolan_federation::addressing::with_dns_label_zones;
 use portolan_federation::model::{Local, PolicyStanding};
 use portolan_federation::{policy, tracked};
 use portolan_kube::source::Changes;
 use portolan_topology::changes::Selection;
 use portolan_topology::names::{ServiceId, ZoneName};
-use portolan_topology::service::{EndpointsByZone, LocalService, LocalServices};
+use portolan_topology::service::LocalServices;
 use portolan_topology::topology::Topology;
 use portolan_xds::xds::clients::ClientsRegistry;
 use tokio::sync::watch;
@@ -101,19 +102,6 @@ pub(crate) fn exported(mut services: Changes, mut exports: watch::Receiver<Arc<E
     receiver
 }
 
-/// Release 0.1.0 rejects a whole endpoint list if one of its zones is not a DNS label, so zones are sent as DNS labels.
-fn with_dns_label_zones(service: &Arc<LocalService>) -> Arc<LocalService> {
-    let mut zones = service.endpoints.values().flat_map(|zones| zones.iter().filter_map(|(zone, _)| zone.as_ref()));
-    if zones.all(ZoneName::is_dns_label) {
-        return service.clone();
-    }
-    let renamed = |zones: &EndpointsByZone| -> EndpointsByZone {
-        zones.iter().map(|(zone, endpoints)| (dns_label(zone.as_ref()), endpoints.clone())).collect()
-    };
-    let endpoints = service.endpoints.iter().map(|(port, zones)| (*port, renamed(zones))).collect();
-    Arc::new(LocalService { endpoints, ..LocalService::clone(service) })
-}
-
 fn dns_label(zone: Option<&ZoneName>) -> Option<ZoneName> {
     zone.map(ZoneName::to_dns_label)
 }
@@ -137,6 +125,7 @@ pub(crate) async fn count_nacked(clients: Arc<ClientsRegistry>, slot: watch::Sen
 #[cfg(test)]
 mod tests {
     use portolan_core::fixtures::ready;
+    use portolan_topology::service::LocalService;
 
     use super::*;
 

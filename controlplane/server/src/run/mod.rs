@@ -231,6 +231,7 @@ async fn start_stages(
     };
     let mut federation_options = portolan_federation::Options::default();
     federation_options.full_topology = inputs.full_topology.clone();
+    federation_options.addressing = inputs.source.addressing.clone();
     let federation = portolan_federation::start_with(federation, federation_options, net.clone(), disk.clone(), rng);
     let federation = Arc::new(federation.await?);
     let shutdown = CancellationToken::new();

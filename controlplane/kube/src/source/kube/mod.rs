@@ -121,6 +121,7 @@ async fn run(
         senders.services.edit(|shown| {
             let changed = state.show(shown);
             publish(&senders.details, state.details());
+            senders.addressing.edit(|addressing| addressing.update(shown.synced, state.take_addressing()));
             changed
         });
         if let Some(snapshot) = state.gateways() {

@@ -12,7 +12,7 @@ use portolan_topology::service::{Health, Port};
 use super::gateways::is_cleartext_http2;
 use crate::source::details::{Routing, Unapplied};
 use crate::source::objects::{
-    Family, Location, Locations, NODE_ZONE, SERVICE_NAME, Service, Settings, Slice, SliceEndpoint, SlicePort, health,
+    Location, Locations, NODE_ZONE, SERVICE_NAME, Service, Settings, Slice, SliceEndpoint, SlicePort, families, health,
     is_tcp, port_name, port_number,
 };
 
@@ -73,8 +73,8 @@ fn read_service(object: &core::Service, odd: &mut Vec<String>) -> Result<Option<
         ports.push(Port { number, name: port_name(port.name.as_deref()) });
         cleartext_http2.extend(is_cleartext_http2(port.app_protocol.as_deref()).then_some(number));
     }
-    let family = spec.ip_families.iter().flatten().next().and_then(|family| Family::named(family));
-    Ok(Some(ServiceObject { joined: Service { id, family, ports, settings, unapplied }, cleartext_http2 }))
+    let families = families(spec.ip_families.iter().flatten());
+    Ok(Some(ServiceObject { joined: Service { id, families, ports, settings, unapplied }, cleartext_http2 }))
 }
 
 /// An EndpointSlice, with what Events about it need.

@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use kube::runtime::watcher::Event;
 use portolan_core::catalog::details::Details;
 use portolan_core::gateway::snapshot::Snapshot;
+use portolan_federation::addressing::ServiceAddressing;
 use portolan_topology::changes::{Selection, put};
 use portolan_topology::names::{ServiceId, ZoneName};
 use portolan_topology::service::LocalServices;
@@ -194,6 +195,8 @@ pub(super) struct State {
     synced: bool,
     stale: BTreeSet<ServiceId>,
     details: Arc<Details>,
+    /// See [`State::take_addressing`].
+    addressing: BTreeMap<ServiceId, ServiceAddressing>,
     gateways_synced: bool,
     /// Whether the gateway inputs have changed since they were last published.
     gateways_changed: bool,
@@ -222,6 +225,7 @@ impl State {
             synced: false,
             stale: BTreeSet::new(),
             details: Arc::default(),
+            addressing: BTreeMap::new(),
             gateways_synced: false,
             gateways_changed: false,
             #[cfg(test)]
@@ -423,6 +427,11 @@ impl State {
         self.details.clone()
     }
 
+    /// The addressing of the services that [`State::show`] has joined since the last call.
+    pub(super) fn take_addressing(&mut self) -> BTreeMap<ServiceId, ServiceAddressing> {
+        std::mem::take(&mut self.addressing)
+    }
+
     /// Updates `shown`, and returns the services that changed.
     pub(super) fn show(&mut self, shown: &mut LocalServices) -> Selection<ServiceId> {
         let mut changed = Selection::default();
@@ -449,6 +458,8 @@ impl State {
             // A slice without ports is never a stray: its Service may be headless without ports, and so not kept.
             let callable = slices.iter().copied().filter(|(_, slice)| !slice.joined.ports.is_empty());
             self.strays.look(service.is_some(), &id, callable, self.heard);
+            let addressing = service.map(|service| self.around.addressing(service, &of_service));
+            self.addressing.insert(id.clone(), addressing.unwrap_or_default());
             let joined = service.map(|service| self.around.local_service(service, &of_service));
             if joined.as_ref() != shown.services.get(&id).map(Arc::as_ref) {
                 put(&mut shown.services, id.clone(), joined.map(Arc::new));

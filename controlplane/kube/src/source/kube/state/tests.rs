@@ -24,7 +24,7 @@ fn service(id: &str, weight: Option<u32>) -> ServiceObject {
     let joined = Service {
         unapplied: Default::default(),
         id: ServiceId::new(id, "shop").unwrap(),
-        family: None,
+        families: [None; 2],
         ports: vec![Port { number: 80, name: None }],
         settings: Settings { weight: weight.and_then(NonZeroU32::new), capacity: None, warmup: None, shard: None },
     };
