@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::ops::Deref;
 use std::sync::Arc;
 
-use portolan_topology::names::{Locality, ServiceId, ServicePort};
+use portolan_topology::names::{ClusterName, Locality, ServiceId, ServicePort};
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::split::follow;
@@ -24,6 +24,9 @@ pub struct Call {
     /// `None` if clients dial the service itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub via: Option<Via>,
+    /// The cluster of the one Pod that clients dial.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pod_cluster: Option<ClusterName>,
 }
 
 /// Marks the plan of a route's backend.
@@ -37,7 +40,7 @@ pub struct Via {
 
 impl From<Query> for Call {
     fn from(query: Query) -> Self {
-        Self { query, via: None }
+        Self { query, via: None, pod_cluster: None }
     }
 }
 
@@ -55,6 +58,8 @@ pub struct Leg {
     pub query: Query,
     /// `None` if the calls get the plan of the service's own name.
     pub routed: Option<Routed>,
+    /// See [`Call::pod_cluster`].
+    pub pod_cluster: Option<ClusterName>,
 }
 
 /// How a route leads to a backend.
@@ -71,14 +76,14 @@ pub type Lookup<'a> = &'a mut dyn FnMut(&Call) -> Served;
 impl Leg {
     fn new(backend: &ServicePort, scope: NameScope, client: &Locality, routed: Routed) -> Self {
         let is_dialed = *backend == routed.dialed && routed.stable.is_none();
-        Self { query: query(backend, scope, client), routed: (!is_dialed).then_some(routed) }
+        Self { query: query(backend, scope, client), routed: (!is_dialed).then_some(routed), pod_cluster: None }
     }
 
     /// The request for the backend's own plan.
     #[must_use]
     pub fn call(&self) -> Call {
         let via = self.routed.as_ref().map(|it| Via { dialed: it.dialed.clone(), served: it.stable.is_none() });
-        Call { query: self.query.clone(), via }
+        Call { query: self.query.clone(), via, pod_cluster: self.pod_cluster.clone() }
     }
 
     /// The leg of the stable backend that this one follows.
@@ -130,7 +135,7 @@ pub struct Part {
 pub fn resolve(dialed: &Query, service: &Arc<ServedService>, backends: &[BackendRef], lookup: Lookup<'_>) -> Vec<Part> {
     let (client, port) = (&dialed.client, ServicePort { service: dialed.service.clone(), port: service.port });
     if backends.is_empty() {
-        let leg = Leg { query: query(&port, dialed.scope, client), routed: None };
+        let leg = Leg { query: query(&port, dialed.scope, client), routed: None, pod_cluster: None };
         return vec![Part { leg: Some(leg), weight: 1, served: Served::Present(service.clone()) }];
     }
     let mut weights: Vec<(&ServicePort, u64)> = Vec::new();
@@ -144,7 +149,7 @@ pub fn resolve(dialed: &Query, service: &Arc<ServedService>, backends: &[Backend
     let has_service = backends.iter().any(|it| matches!(it.backend, Some((_, NameScope::Cluster))));
     let candidate = |(backend, weight): (&ServicePort, u64)| {
         let via = Some(Via { dialed: port.clone(), served: false });
-        (backend.clone(), weight, lookup(&Call { query: query(backend, NameScope::Federation, client), via }))
+        (backend.clone(), weight, lookup(&Call { via, ..query(backend, NameScope::Federation, client).into() }))
     };
     let is_split = federated && has_service && weights.len() > 1;
     let candidates: Vec<_> = weights.into_iter().filter(|_| is_split).map(candidate).collect();

@@ -82,17 +82,19 @@ pub(super) struct Key {
     pub(super) plan: PlanKey,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     via: Option<Via>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pod_cluster: Option<ClusterName>,
 }
 
 impl Key {
     fn is_served(&self) -> bool {
-        self.via.as_ref().is_none_or(|via| via.served)
+        self.pod_cluster.is_none() && self.via.as_ref().is_none_or(|via| via.served)
     }
 }
 
 impl From<PlanKey> for Key {
     fn from(plan: PlanKey) -> Self {
-        Self { plan, via: None }
+        Self { plan, via: None, pod_cluster: None }
     }
 }
 
@@ -510,7 +512,7 @@ impl Core {
     /// Whether some client subscribes to the federated name of `service`.
     pub(super) fn is_dialed(&self, service: &ServiceId) -> bool {
         let mut calls = self.slots.get(service).into_iter().flat_map(HashMap::keys);
-        calls.any(|call| call.via.is_none() && call.scope == NameScope::Federation)
+        calls.any(|call| call.via.is_none() && call.pod_cluster.is_none() && call.scope == NameScope::Federation)
     }
 
     /// The addresses that are listed in two localities of some plan.
@@ -572,7 +574,7 @@ impl Core {
         for query in queries {
             if let Some(port) = self.port_of(query, now) {
                 groups
-                    .entry((port, query.scope, &query.client.cluster, &query.via))
+                    .entry((port, query.scope, &query.client.cluster, &query.via, &query.pod_cluster))
                     .or_default()
                     .insert(plan_key(query, port));
             }
@@ -630,7 +632,9 @@ impl Core {
     fn plan(&self, keys: &[Key], now: Duration, waiting: Waiting) -> Vec<Planned> {
         let Some(first) = keys.first() else { return Vec::new() };
         let dialed = first.via.as_ref().map(|via| &via.dialed);
-        let complete = self.planner.prepare_via(first, dialed, now, Waiting::Counted);
+        let prepare =
+            |waiting| self.planner.prepare_via(first, dialed, now, waiting).for_pod_in(first.pod_cluster.as_ref());
+        let complete = prepare(Waiting::Counted);
         if !complete.duplicates.is_empty() && keys.len() > 1 {
             // Which locality keeps a duplicate address depends on the zone.
             return keys.chunks(1).flat_map(|key| self.plan(key, now, waiting)).collect();
@@ -647,8 +651,7 @@ impl Core {
             // Until all lists in the standby set have arrived, the plan uses only the endpoints received so far.
             let awaits_share =
                 wanted.priorities.iter().flatten().any(|it| it.share > 0.0 && missing.contains(&it.locality));
-            let listed: &Prepared =
-                listed.get_or_init(|| self.planner.prepare_via(first, dialed, now, Waiting::LeftOut));
+            let listed: &Prepared = listed.get_or_init(|| prepare(Waiting::LeftOut));
             let interim = listed_solution.get_or_init(|| listed.solve(topology)).plan(&key.client);
             let standby_set = standby_set.into_iter().chain(listed.standby_set(&interim)).collect();
             self.pace(key, &interim, listed, standby_set, awaits_share, now)
@@ -758,7 +761,7 @@ pub fn intended(inputs: &Inputs, key: &PlanKey, policy: &EffectivePolicy) -> (Pl
 
 fn plan_key(call: &Call, port: u16) -> Key {
     let plan = PlanKey { service: call.service.clone(), port, scope: call.scope, client: call.client.clone() };
-    Key { plan, via: call.via.clone() }
+    Key { plan, via: call.via.clone(), pod_cluster: call.pod_cluster.clone() }
 }
 
 /// Combines `plan` with its endpoints. Unchanged endpoint lists share their allocation with `before`.

@@ -66,6 +66,19 @@ impl Prepared {
             .with_cluster_local(&self.local_demand)
     }
 
+    /// Narrows the inputs to the `cluster` of a Pod that is called by name, if there is one. Restrictions still apply.
+    /// Rules that only shift calls do not, because these have nowhere else to go.
+    pub(super) fn for_pod_in(mut self, cluster: Option<&ClusterName>) -> Self {
+        let Some(cluster) = cluster else { return self };
+        self.assembled.view.localities.retain(|locality, _| locality.cluster == *cluster);
+        self.assembled.endpoints.retain(|locality, _| locality.cluster == *cluster);
+        self.assembled.waiting.retain(|locality| locality.cluster == *cluster);
+        self.policy.locality.cluster_weights = None;
+        self.policy.drains.clear();
+        self.feedback = Feedback::default();
+        self
+    }
+
     pub(super) fn standby_set(&self, plan: &Plan) -> StandbySet {
         let mut standby_set = standby_set::of(plan, &self.assembled.view, self.feedback.limits.get(&plan.client));
         standby_set.extend(self.listed_regions.iter().cloned());

@@ -312,7 +312,7 @@ impl Stage {
                 );
             }
             let queries: BTreeSet<Call> =
-                subscriptions.into_iter().map(|it| Call { query: it.query, via: it.via }).collect();
+                subscriptions.into_iter().map(|it| Call { query: it.query, via: it.via, pod_cluster: None }).collect();
             if self.queries.remove(&service).unwrap_or_default() != queries {
                 self.dirty.services.insert(service.clone());
             }

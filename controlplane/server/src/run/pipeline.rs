@@ -190,6 +190,7 @@ impl Pipeline {
         let settings = Settings::new(options.xds.clone(), inputs.zones.clone());
         let xds = XdsServer::with(catalog.clone(), topology.clone(), cluster.clone(), settings);
         xds.services().follow_source(options.cluster_domain.as_deref(), source.details.clone());
+        xds.services().follow_peers(cluster.clone(), federation.remote_hosts());
         catalog.observe(xds.services().timings().clone());
         let feedback = feedback::Inputs {
             cluster: cluster.clone(),

@@ -36,7 +36,7 @@ pub fn build(
     routes: &Routes,
     class: ClientClass,
 ) -> Lookup {
-    let target = name.map(|name| Target { name: name.clone(), host: None, routed: None });
+    let target = name.map(|name| Target { name: name.clone(), host: None, cluster: None, routed: None });
     build_target(kind, asked, target.as_ref(), &served.to_model(), routes, None, class)
 }
 

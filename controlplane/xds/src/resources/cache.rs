@@ -4,6 +4,7 @@
 //! A *topic* is one catalog query and all resources built from its result and from the service's routes. A change to
 //! either costs one build per resource that it may affect, and one call per watcher of the resources that changed.
 
+mod pods;
 #[doc(hidden)]
 pub mod unserved;
 
@@ -31,7 +32,7 @@ use super::backends::Backends;
 use super::build::{Routes, build_target, is_unchanged};
 use super::class::ClientClass;
 use super::name::ResourceNameError;
-use super::target::{Target, only_host};
+use super::target::Target;
 use super::{Kind, Lookup};
 
 /// How many watchers are notified before yielding to the tasks they woke. Small enough that neither the next change nor
@@ -71,6 +72,7 @@ struct Shared {
     /// The cluster's DNS domain.
     domain: Mutex<Arc<str>>,
     details: Mutex<Arc<Details>>,
+    peers: Mutex<Option<pods::Peers>>,
     encodes: AtomicU64,
     watches: AtomicU64,
     timings: Arc<Timings>,
@@ -86,10 +88,10 @@ enum RoutesKnown {
 }
 
 impl RoutesKnown {
-    fn of(&self, Leg { query, routed }: &Leg) -> Routes {
+    fn of(&self, Leg { query, routed, pod_cluster }: &Leg) -> Routes {
         match self {
-            // Routes do not apply to the calls that another route has sent.
-            _ if routed.is_some() => Routes::None,
+            // Routes do not apply to the calls that another route has sent, or to those for one Pod.
+            _ if routed.is_some() || pod_cluster.is_some() => Routes::None,
             Self::NotYet => Routes::NotYet,
             Self::Of(Some(cluster), services) if *cluster == query.client.cluster => {
                 services.get(&query.service).map_or(Routes::None, |routes| Routes::These(routes.clone()))
@@ -122,6 +124,7 @@ struct Source {
     latest: Arc<Latest>,
     backends: Backends,
     _follower: AbortOnDropHandle<()>,
+    _hosts: Option<AbortOnDropHandle<()>>,
 }
 
 /// What a topic's resources are built from.
@@ -202,6 +205,7 @@ impl ResourceCache {
             routes: Mutex::new(RoutesKnown::Of(None, BTreeMap::new())),
             domain: Mutex::new("cluster.local".into()),
             details: Mutex::default(),
+            peers: Mutex::default(),
             encodes: AtomicU64::new(0),
             watches: AtomicU64::new(0),
             timings: Arc::default(),
@@ -286,7 +290,11 @@ impl ResourceCache {
         let Ok(parsed) = self.resolve(name, namespace.filter(|_| kind == Kind::Lds)) else {
             return (build_target(kind, name, None, &Served::Absent, &Routes::None, None, class), None);
         };
-        let leg = Leg { query: parsed.name.query(client.clone()), routed: parsed.routed.clone() };
+        let leg = Leg {
+            query: parsed.name.query(client.clone()),
+            routed: parsed.routed.clone(),
+            pod_cluster: parsed.cluster.clone(),
+        };
         // All classes get the same endpoints.
         let class = if kind == Kind::Eds { ClientClass::Unknown } else { class };
         let key = Key { kind, name: name.clone(), class, static_clusters: static_clusters && kind == Kind::Rds };
@@ -367,10 +375,7 @@ impl Shared {
     }
 
     fn build(&self, key: &Key, parsed: &Target, Latest { served, routes, resolved }: &Latest) -> Lookup {
-        let one = parsed.host.as_ref().map(|host| {
-            let details = self.details.lock().clone();
-            only_host(served, host, &details)
-        });
+        let one = self.only_pod(parsed, served);
         // The routes of a service do not apply to calls to one of its endpoints.
         let (served, routes) = one.as_ref().map_or((served, routes), |one| (one, &Routes::None));
         let resolved = (!key.static_clusters).then_some(&resolved[..]);
@@ -384,12 +389,13 @@ impl Shared {
 
 impl Topic {
     fn ask(self: &Arc<Self>, cache: &Shared) -> Source {
+        let hosts = cache.follow_hosts(&self.leg, &self.rerouted);
         let mut slot = cache.catalog.answers_to(self.leg.call());
         let mut backends = Backends::default();
         let latest = self.resolve(cache, slot.latest(), &mut backends);
         let follower =
             cache.tasks.spawn_finite("xDS resource cache", follow(Arc::downgrade(self), slot, self.rerouted.clone()));
-        Source { latest, backends, _follower: follower }
+        Source { latest, backends, _follower: follower, _hosts: hosts }
     }
 
     /// Combines the catalog's answer with the current routes and the answers for their backends.

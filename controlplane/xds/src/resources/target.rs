@@ -6,6 +6,7 @@ use std::sync::Arc;
 use portolan_core::catalog::call::Routed;
 use portolan_core::catalog::details::Details;
 use portolan_core::catalog::model::{Served, ServedService};
+use portolan_topology::names::ClusterName;
 use portolan_topology::plan::PlannedLocality;
 use portolan_topology::service::Endpoint;
 
@@ -18,6 +19,8 @@ pub struct Target {
     pub name: ResourceName,
     /// The hostname of one endpoint, as in `cart-0.cart.shop.svc`.
     pub host: Option<Arc<str>>,
+    /// The cluster of that endpoint, as in `cart-0.west.cart.shop.svc.clusterset.local`.
+    pub cluster: Option<ClusterName>,
     /// Set for the backend of a route.
     pub routed: Option<Routed>,
 }
@@ -26,11 +29,18 @@ impl Target {
     /// Resolves `asked` in a cluster with the DNS domain `domain`, for a client in `namespace`.
     pub fn resolve(asked: &str, domain: &str, namespace: Option<&str>) -> Result<Self, ResourceNameError> {
         let error = match asked.parse() {
-            Ok(name) => return Ok(Self { name, host: None, routed: split_route(asked).map(|(_, routed)| routed) }),
+            Ok(name) => {
+                return Ok(Self {
+                    name,
+                    host: None,
+                    cluster: None,
+                    routed: split_route(asked).map(|(_, routed)| routed),
+                });
+            }
             Err(error) => error,
         };
         let (prefix, address) = split_prefix(asked);
-        let (dns, port) = address.split_at(address.find(':').unwrap_or(address.len()));
+        let (dns, port) = split_port(address);
         let dns = dns.strip_suffix('.').unwrap_or(dns).to_ascii_lowercase();
         let in_domain = || dns.strip_suffix(domain)?.strip_suffix(".svc.");
         let short = || dns.strip_suffix(".svc").filter(|rest| rest.contains('.'));
@@ -39,29 +49,50 @@ impl Target {
             None => dns.strip_suffix(CLUSTERSET_SUFFIX).map_or((&*dns, ""), |labels| (labels, CLUSTERSET_SUFFIX)),
         };
         let is_label = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-');
+        let mut cluster = None;
         let (host, service, namespace, suffix) = match (&labels.split('.').collect::<Vec<_>>()[..], namespace) {
             (&[service], Some(namespace)) if suffix.is_empty() => (None, service, namespace, suffix),
             (&[service, namespace], _) => (None, service, namespace, suffix),
             (&[host, service, namespace], _) if is_label(host) && suffix != CLUSTERSET_SUFFIX => {
                 (Some(host.into()), service, namespace, CLUSTER_SUFFIX)
             }
+            (&[host, of, service, namespace], _) if is_label(host) && suffix == CLUSTERSET_SUFFIX => {
+                cluster = Some(of.parse()?);
+                (Some(host.into()), service, namespace, suffix)
+            }
             _ => return Err(error),
         };
-        Ok(Self { name: format!("{prefix}{service}.{namespace}{suffix}{port}").parse()?, host, routed: None })
+        Ok(Self { name: format!("{prefix}{service}.{namespace}{suffix}{port}").parse()?, host, cluster, routed: None })
     }
 
     /// The name of its resource of `kind`, once the port's number is known.
     pub(super) fn canonical(&self, port: u16, kind: Kind) -> String {
-        let name = with_route(self.name.canonical(port).of_kind(kind), self.routed.as_ref());
+        self.spell(&self.name.canonical(port), kind)
+    }
+
+    /// The name of its resource of `kind`, with the port as it was dialed.
+    pub(super) fn of_kind(&self, kind: Kind) -> String {
+        self.spell(&self.name, kind)
+    }
+
+    fn spell(&self, name: &ResourceName, kind: Kind) -> String {
+        let name = with_route(name.of_kind(kind), self.routed.as_ref());
         let Some(host) = &self.host else { return name };
         let (prefix, address) = split_prefix(&name);
-        format!("{prefix}{host}.{address}")
+        let Some(cluster) = &self.cluster else { return format!("{prefix}{host}.{address}") };
+        let (service, port) = split_port(address);
+        format!("{prefix}{host}.{cluster}.{service}{CLUSTERSET_SUFFIX}{port}")
     }
 }
 
 /// Splits a resource name after its `xdstp://AUTHORITY/TYPE/` and `http1/`.
 fn split_prefix(name: &str) -> (&str, &str) {
     name.split_at(name.rfind('/').map_or(0, |at| at + 1))
+}
+
+/// Splits an address before its `:PORT`.
+fn split_port(address: &str) -> (&str, &str) {
+    address.split_at(address.find(':').unwrap_or(address.len()))
 }
 
 /// Narrows a service to its endpoint `host`, which is a hostname or, as in cluster DNS, an IP address with dashes.
@@ -113,6 +144,7 @@ mod tests {
             ("next.shop:80@cart.shop:90+main.shop:70", "next.shop:80@cart.shop:90+main.shop:70"),
             ("cart-0.cart.shop", "cart-0.cart.shop.svc.cluster.local:80"),
             ("cart-0.cart.shop.svc:80", "cart-0.cart.shop.svc.cluster.local:80"),
+            ("Cart-0.West.cart.shop.svc.clusterset.local.", "cart-0.west.cart.shop.svc.clusterset.local:80"),
             ("http1/cart-0.cart.shop.svc.corp.example.:80", "http1/cart-0.cart.shop.svc.cluster.local:80"),
             (
                 "xdstp://a/envoy.config.listener.v3.Listener/cart-0.cart.shop",
@@ -133,6 +165,8 @@ mod tests {
             "cart.svc.cluster.local",
             "cart.shop.svc.other.example",
             "cart-0.cart.shop.svc.clusterset.local",
+            "cart-0.west.cart.shop",
+            "cart-0.west.cart.shop.svc.cluster.local",
             "cart.shop.svc:0",
             "grpc/server?xds.resource.listening_address=0.0.0.0:50051",
         ] {

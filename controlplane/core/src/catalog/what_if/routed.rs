@@ -63,7 +63,11 @@ impl Legs {
             if ports.is_empty() {
                 ports.extend(all.first());
             }
-            legs.extend(ports.into_iter().map(|port| Leg { query: federated(id, port, client), routed: None }));
+            legs.extend(ports.into_iter().map(|port| Leg {
+                query: federated(id, port, client),
+                routed: None,
+                pod_cluster: None,
+            }));
         }
         legs
     }

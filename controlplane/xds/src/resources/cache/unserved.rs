@@ -15,7 +15,6 @@ use super::{Latest, ResourceCache};
 use crate::resources::Kind;
 use crate::resources::build::Routes;
 use crate::resources::name::ResourceName;
-use crate::resources::target::only_host;
 
 /// A name that clients subscribe to, and why some or all of its calls have no endpoint.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,7 +60,7 @@ impl ResourceCache {
     /// The subscribed names whose calls have no endpoint now, in no order and possibly repeated.
     #[doc(hidden)]
     pub fn unserved(&self) -> Vec<Unserved> {
-        let (suspects, details) = (self.shared.suspects.0.lock().clone(), self.details());
+        let suspects = self.shared.suspects.0.lock().clone();
         let mut found = Vec::new();
         for leg in suspects {
             let Some(topic) = self.shared.topics.lock().get(&leg).cloned() else { continue };
@@ -74,9 +73,11 @@ impl ResourceCache {
                 Served::Absent | Served::NotYet => name_of(&backend),
             };
             for (key, resource) in &state.resources {
-                let one = resource.parsed.host.as_ref().map(|host| only_host(served, host, &details));
+                let one = self.shared.only_pod(&resource.parsed, served);
                 // A Pod's name has no routes. While other Pods are ready, its restart is no outage of the service.
                 let own = of_service(served).filter(|_| one.is_none_or(|one| of_service(&one).is_some()));
+                // The plan for a Pod in a named cluster does not show whether other clusters have ready ones.
+                let own = own.filter(|cause| leg.pod_cluster.is_none() || *cause == Cause::Absent);
                 let causes = match key.kind {
                     Kind::Rds if resource.parsed.host.is_none() => {
                         of_routes(query, &source.latest, key.static_clusters)
