@@ -9,13 +9,23 @@ use portolan_topology::service::{Export, LocalServices};
 /// The namespace and name of the API server's Service. Every cluster has one, but each is a different service.
 pub const API_SERVER: (&str, &str) = ("default", "kubernetes");
 
+/// The label with which a namespace opts in to exporting all of its services, or out of it.
+pub const LABEL: &str = "portolan.dev/export";
+
+/// Whether this value of [`LABEL`] opts out. Templates may write `False`, which must not export a namespace.
+pub fn opts_out(value: &str) -> bool {
+    value.eq_ignore_ascii_case("false")
+}
+
 /// The services that are exported to other clusters.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Exports {
     /// Whether all exports have been read. Until then, a missing entry does not mean that a service is unexported.
     pub synced: bool,
-    /// Whether services without an entry are also exported.
+    /// Whether services without an entry are also exported, unless `namespaces` lists theirs.
     pub all: bool,
+    /// Whether the services without an entry in each of these namespaces are exported.
+    pub namespaces: BTreeMap<String, bool>,
     /// The Multi-Cluster Services API properties to gossip for each service that Kubernetes exports.
     pub services: Arc<BTreeMap<ServiceId, Export>>,
 }
@@ -23,12 +33,13 @@ pub struct Exports {
 impl Exports {
     /// Exports all services, without Multi-Cluster Services properties. Used without Kubernetes.
     pub fn everything() -> Self {
-        Self { synced: true, all: true, services: Arc::default() }
+        Self { synced: true, all: true, ..Self::default() }
     }
 
     /// Whether the service `id` is exported.
     pub fn contains(&self, id: &ServiceId) -> bool {
-        if self.all { (id.namespace(), id.name()) != API_SERVER } else { self.services.contains_key(id) }
+        let by_namespace = self.namespaces.get(id.namespace()).copied().unwrap_or(self.all);
+        (by_namespace && (id.namespace(), id.name()) != API_SERVER) || self.services.contains_key(id)
     }
 
     /// The exported subset of `services`.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use portolan_core::catalog::details::Details;
+use portolan_core::catalog::exports::Exports;
 use portolan_core::gateway::compat::snapshots;
 use portolan_core::gateway::objects::GatewayObjects;
 use portolan_federation::addressing;
@@ -32,10 +33,12 @@ pub fn damped(source: Source) -> Source {
 impl From<Source> for Outputs {
     fn from(Source { services, gateways, status }: Source) -> Self {
         let details = watch::channel(Arc::new(Details { synced: true, ..Details::default() })).1;
+        let exports = watch::channel(Arc::new(Exports::everything())).1;
         Self {
             services: services.into(),
             details,
             addressing: addressing::unknown(),
+            exports,
             gateways: snapshots(gateways),
             status,
         }

@@ -153,6 +153,7 @@ async fn run(
 
 fn publish_all(state: &mut Folder, senders: &Senders) {
     publish(&senders.details, state.details());
+    publish(&senders.exports, state.exports());
     let synced = state.services().synced;
     senders.addressing.edit(|addressing| addressing.update(synced, state.take_addressing()));
     let changed = state.take_changed();

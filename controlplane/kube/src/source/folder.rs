@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use portolan_core::catalog::details::Details;
+use portolan_core::catalog::exports::{Exports, LABEL, opts_out};
 use portolan_core::gateway::snapshot::Snapshot;
 use portolan_federation::addressing::ServiceAddressing;
 use portolan_topology::changes::{Selection, put};
@@ -68,6 +69,7 @@ pub(super) struct Folder {
     changed: Selection<ServiceId>,
     gateways: Arc<Snapshot>,
     details: Arc<Details>,
+    exports: Arc<Exports>,
     /// See [`Folder::take_addressing`].
     addressing: BTreeMap<ServiceId, ServiceAddressing>,
 }
@@ -87,6 +89,7 @@ impl Folder {
             changed: Selection::default(),
             gateways: Arc::default(),
             details: Arc::default(),
+            exports: Arc::default(),
             addressing: BTreeMap::new(),
         }
     }
@@ -185,6 +188,9 @@ impl Folder {
         let (gateways, repeated) = manifest::gateway::snapshot(good(), &services, synced);
         (self.services, self.changed) = (Arc::new(LocalServices { synced, services }), Selection::all());
         self.repeated.extend(repeated);
+        let private = gateways.namespaces.iter().filter(|(_, labels)| labels.get(LABEL).is_some_and(|it| opts_out(it)));
+        let namespaces = private.map(|(name, _)| (name.clone(), false)).collect();
+        self.exports = Arc::new(Exports { namespaces, ..Exports::everything() });
         if *self.gateways != gateways {
             self.gateways = Arc::new(gateways);
         }
@@ -202,6 +208,10 @@ impl Folder {
     /// The addressing of the services that were joined or deleted since the last call.
     pub(super) fn take_addressing(&mut self) -> BTreeMap<ServiceId, ServiceAddressing> {
         std::mem::take(&mut self.addressing)
+    }
+
+    pub(super) fn exports(&self) -> Arc<Exports> {
+        self.exports.clone()
     }
 
     pub(super) fn gateways(&self) -> Arc<Snapshot> {

@@ -22,6 +22,7 @@ pub use compat::{Source, damped};
 pub use damped::damp;
 use jiff::Timestamp;
 use portolan_core::catalog::details::Details;
+use portolan_core::catalog::exports::Exports;
 use portolan_core::gateway::objects::GatewayObjects;
 use portolan_core::gateway::snapshot::Snapshot;
 use portolan_federation::addressing::{self, Addressing};
@@ -43,6 +44,8 @@ pub struct Outputs {
     pub services: Changes,
     pub details: watch::Receiver<Arc<Details>>,
     pub addressing: addressing::Changes,
+    /// Not set by the Kubernetes source, whose exports have their own watches.
+    pub exports: watch::Receiver<Arc<Exports>>,
     pub gateways: watch::Receiver<Arc<Snapshot>>,
     pub status: watch::Receiver<Arc<SourceStatus>>,
 }
@@ -53,6 +56,7 @@ struct Senders {
     services: Services,
     details: watch::Sender<Arc<Details>>,
     addressing: tracked::Sender<Addressing, ServiceId>,
+    exports: watch::Sender<Arc<Exports>>,
     gateways: watch::Sender<Arc<Snapshot>>,
     /// Feeds [`Source::gateways`]. A converting task could update it after the status.
     released_gateways: watch::Sender<Arc<GatewayObjects>>,
@@ -65,6 +69,7 @@ impl Senders {
             services: self.services.subscribe(),
             details: self.details.subscribe(),
             addressing: self.addressing.subscribe(),
+            exports: self.exports.subscribe(),
             gateways: self.gateways.subscribe(),
             status: self.status.subscribe(),
         }

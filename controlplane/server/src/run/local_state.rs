@@ -77,9 +77,11 @@ pub(crate) fn exported(mut services: Changes, mut exports: watch::Receiver<Arc<E
     tasks::spawn("exported services", async move {
         let mut applied: Option<Arc<Exports>> = None;
         loop {
-            let current = exports.borrow_and_update().clone();
-            let same_exports = applied.replace(current.clone()).is_some_and(|before| Arc::ptr_eq(&before, &current));
             let (part, changed) = services.read(|local, changed| {
+                // Read after the services, so that a namespace's opt-out is never older than its Services.
+                let current = exports.borrow_and_update().clone();
+                let same_exports =
+                    applied.replace(current.clone()).is_some_and(|before| Arc::ptr_eq(&before, &current));
                 let changed = if same_exports { changed } else { Selection::all() };
                 let selected: Vec<_> = match changed.keys() {
                     Some(ids) => ids.iter().filter_map(|id| local.services.get_key_value(id)).collect(),

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use portolan_core::catalog::LiveCatalog;
-use portolan_core::catalog::exports::Exports;
 use portolan_core::catalog::model::Streams;
 use portolan_core::overrides::Overrides;
 use portolan_core::policy::PolicyService;
@@ -175,7 +174,7 @@ impl Pipeline {
         let forbidden = Forbidden::default();
         let exports = match &inputs.kubernetes {
             Some((kube, _)) => exports::follow(&kube.client, kube.exporting, &forbidden),
-            None => watch::channel(Arc::new(Exports::everything())).1,
+            None => source.exports.clone(),
         };
         let catalog = LiveCatalog::open(cluster.clone(), &streams, disk.clone(), Timestamp::now);
         let (imported, imports) = watch::channel(BTreeSet::new());

@@ -1,13 +1,13 @@
-//! Determines the exported services: those with a ServiceExport, those in a labeled namespace, or all.
+//! Determines the exported services: those with a ServiceExport, and those that their namespace exports.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Namespace, Service};
 use kube::Client;
 use kube::api::DynamicObject;
 use kube::runtime::watcher;
-use portolan_core::catalog::exports::{API_SERVER, Exports};
+use portolan_core::catalog::exports::{API_SERVER, Exports, LABEL, opts_out};
 use portolan_core::tasks;
 use portolan_topology::names::ServiceId;
 use portolan_topology::service::{Export, ExportedPort};
@@ -20,8 +20,6 @@ use crate::kube::api::mirror::{Forbidden, Mirror, Mirrored};
 
 /// The RBAC resource name of ServiceExports.
 const DECLARATIONS: &str = "serviceexports.multicluster.x-k8s.io";
-/// A namespace with this label exports all its services.
-const EXPORT_LABEL: &str = "portolan.dev/export";
 
 /// The fields of a Service that matter to other clusters.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -44,8 +42,7 @@ pub(super) struct Declared {
 
 /// Watches the cluster's exports.
 pub fn follow(client: &Client, exporting: Exporting, forbidden: &Forbidden) -> watch::Receiver<Arc<Exports>> {
-    let nothing_read = Exports { all: exporting == Exporting::All, ..Exports::default() };
-    let (slot, receiver) = watch::channel(Arc::new(nothing_read));
+    let (slot, receiver) = watch::channel(Arc::default());
     let mut services = services(client, forbidden);
     let mut unreadable = forbidden.kinds();
     let mut namespaces = Mirror::start(client, &(), watcher::Config::default(), forbidden, labelled);
@@ -121,26 +118,30 @@ fn shape(service: Service) -> Option<Shape> {
     Some(Shape { created, headless, affinity, ports: ports.collect(), unexportable })
 }
 
-fn labelled(namespace: Namespace) -> Option<bool> {
-    let labels = namespace.metadata.labels.unwrap_or_default();
-    Some(labels.get(EXPORT_LABEL).is_some_and(|value| value == "true"))
+/// Whether a namespace opts in or out, if it does either.
+fn labelled(namespace: Namespace) -> Option<Option<bool>> {
+    let value = namespace.metadata.labels.unwrap_or_default().remove(LABEL).unwrap_or_default();
+    Some(if opts_out(&value) { Some(false) } else { (value == "true").then_some(true) })
 }
 
 /// Computes the exports. `hidden` has the kinds that RBAC forbids reading. Pure.
 fn exports(
     exporting: Exporting,
     services: &Mirrored<Shape>,
-    namespaces: &Mirrored<bool>,
+    namespaces: &Mirrored<Option<bool>>,
     declared: &Mirrored<Declared>,
     hidden: &BTreeMap<String, String>,
 ) -> Exports {
     let all = exporting == Exporting::All;
-    let labelled: BTreeSet<&str> =
-        namespaces.objects.iter().filter(|(_, labelled)| ***labelled).map(|((_, name), _)| name.as_str()).collect();
+    // A Service may be seen before its Namespace, which may opt out. Only a cluster that exports everything and may not
+    // read Namespaces does without them.
+    let unreadable = all && !namespaces.synced && hidden.contains_key("namespaces");
+    let whole = namespaces.objects.iter().filter(|(_, label)| label.unwrap_or(all));
+    let whole: BTreeMap<String, bool> = whole.map(|((_, name), _)| (name.clone(), true)).collect();
     let exported =
         services.objects.iter().filter(|(_, shape)| shape.unexportable.is_none()).filter_map(|(name, shape)| {
             // A redundant ServiceExport must not make the export newer.
-            let anyway = all || labelled.contains(name.0.as_str());
+            let anyway = unreadable || whole.contains_key(&name.0);
             let since = if anyway { shape.created } else { declared.objects.get(name)?.created };
             let id: ServiceId = format!("{}.{}", name.1, name.0).parse().ok()?;
             let (headless, affinity, ports) = (shape.headless, shape.affinity, shape.ports.clone());
@@ -149,9 +150,10 @@ fn exports(
     // Declared exports must not be withdrawn because ServiceExports cannot be listed. If the CRD was never installed,
     // there are none. A cluster that exports everything does not wait for forbidden kinds.
     let declared_known = declared.synced || declared.missing || (all && hidden.contains_key(DECLARATIONS));
-    let namespaces_known = namespaces.synced || (all && hidden.contains_key("namespaces"));
-    let synced = services.synced && namespaces_known && declared_known;
-    Exports { synced, all, services: Arc::new(exported.collect()) }
+    let synced = services.synced && (namespaces.synced || unreadable) && declared_known;
+    let services = Arc::new(exported.collect());
+    // With declared exports, only the services with an entry are exported.
+    Exports { synced, all: unreadable, namespaces: if all { whole } else { BTreeMap::new() }, services }
 }
 
 /// The status, reason and message of a ServiceExport's `Valid` condition.
@@ -202,7 +204,7 @@ mod tests {
         let plain = || service(json!({"ports": [{"port": 80}]}));
         let services =
             mirrored(vec![("shop", "cart", plain()), ("shop", "checkout", plain()), ("open", "door", plain())]);
-        let namespaces = mirrored(vec![("", "shop", false), ("", "open", true)]);
+        let namespaces = mirrored(vec![("", "shop", None), ("", "open", Some(true))]);
         let export = || Declared { created: 9, uid: None, status: json!(null) };
         let declared =
             mirrored(vec![("shop", "checkout", export()), ("shop", "none", export()), ("open", "door", export())]);
@@ -244,12 +246,37 @@ mod tests {
         assert_eq!(exported_names(&Exports::everything()), ["cart.shop", "checkout.shop"]);
         let plain = service(json!({"ports": [{"port": 80}]}));
         let services = mirrored(vec![("shop", "checkout", plain)]);
-        let labelled = mirrored(vec![("", "shop", true)]);
+        let labelled = mirrored(vec![("", "shop", Some(true))]);
         let some = exports(Exporting::Declared, &services, &labelled, &mirrored(vec![]), &BTreeMap::new());
         assert_eq!(exported_names(&some), ["checkout.shop"]);
         let metadata = json!({"name": "kubernetes", "namespace": "default"});
         let api_server = shape(serde_json::from_value(json!({"metadata": metadata})).unwrap()).unwrap();
         assert!(!validity(Some(&api_server)).0);
+    }
+
+    #[test]
+    fn a_namespace_opts_out_except_for_its_declared_exports_and_an_unseen_one_waits() {
+        let plain = || service(json!({"ports": [{"port": 80}]}));
+        let all = [("shop", "cart"), ("shop", "checkout"), ("open", "door"), ("new", "a")];
+        let services = mirrored(all.map(|(namespace, name)| (namespace, name, plain())).into());
+        let label =
+            |labels| labelled(serde_json::from_value(json!({"metadata": {"labels": labels}})).unwrap()).unwrap();
+        let namespaces = mirrored(vec![("", "shop", label(json!({LABEL: "false"}))), ("", "open", label(json!({})))]);
+        let declared = mirrored(vec![("shop", "checkout", Declared { created: 9, uid: None, status: json!(null) })]);
+        let local = local(&["cart.shop", "checkout.shop", "door.open", "a.new"]);
+        let published = |namespaces: &Mirrored<Option<bool>>, forbidden: bool| {
+            let hidden = forbidden.then(|| ("namespaces".to_owned(), String::new())).into_iter().collect();
+            let exports = exports(Exporting::All, &services, namespaces, &declared, &hidden);
+            let published = exports.of(&local);
+            assert!(published.services.keys().eq(exports.services.keys()));
+            (published.synced, names(&exports).join(" "))
+        };
+        for forbidden in [false, true] {
+            assert_eq!(published(&namespaces, forbidden), (true, "door.open checkout.shop".to_owned()));
+        }
+        // While the result is not synced, nothing is gossiped and nothing is withdrawn.
+        assert_eq!(published(&Mirrored::default(), false), (false, "checkout.shop".to_owned()));
+        assert_eq!(published(&Mirrored::default(), true), (true, "a.new door.open cart.shop checkout.shop".to_owned()));
     }
 
     #[test]
@@ -274,7 +301,7 @@ mod tests {
     #[test]
     fn without_the_kind_the_label_of_a_namespace_exports() {
         let services = mirrored(vec![("open", "door", service(json!({"ports": [{"port": 80}]})))]);
-        let namespaces = mirrored(vec![("", "open", true)]);
+        let namespaces = mirrored(vec![("", "open", Some(true))]);
         let missing = Mirrored { missing: true, ..Mirrored::default() };
         let some = exports(Exporting::Declared, &services, &namespaces, &missing, &BTreeMap::new());
         assert_eq!((names(&some), some.synced), (vec!["door.open".to_owned()], true));
