@@ -57,6 +57,9 @@ pub(super) fn build_target(
         (Some(Target { routed: Some(_), .. }), _) if !matches!(kind, Kind::Cds | Kind::Eds) => {
             absent(kind, asked, class)
         }
+        (Some(target @ Target { routed: None, .. }), Served::Absent) if class.routes_calls_once() => {
+            awaited(kind, asked, target, class)
+        }
         (_, Served::Absent) => absent(kind, asked, class),
         (Some(_), Served::NotYet) => Lookup::Unknown,
         (Some(target), Served::Present(service)) if kind == Kind::Rds => {
@@ -131,6 +134,20 @@ pub fn absent(kind: Kind, asked: &Arc<str>, class: ClientClass) -> Lookup {
         Kind::Rds => route::absent(asked, class).encode_to_vec(),
     };
     Lookup::Absent(Some(Encoded::new(kind, asked.clone(), &bytes)))
+}
+
+/// Like [`absent`], with placeholders that route to an empty cluster of the name that was dialed. Calls still fail at once.
+/// Those that wait for ready proceed when the service appears, because that cluster then becomes the service's.
+fn awaited(kind: Kind, asked: &Arc<str>, target: &Target, class: ClientClass) -> Lookup {
+    let policy = Effective::default();
+    let routes = || route::present(asked, target.of_kind(Kind::Cds), &policy, class);
+    let encoded = |bytes: Vec<u8>| Encoded::new(kind, asked.clone(), &bytes);
+    Lookup::Absent(Some(match kind {
+        Kind::Lds => encoded(listener::inline(asked, routes()).encode_to_vec()),
+        Kind::Rds => encoded(routes().encode_to_vec()),
+        Kind::Cds => cluster::present(asked, target.of_kind(Kind::Eds), target.name.http1, false, &policy, class),
+        Kind::Eds | Kind::Sds => return absent(kind, asked, class),
+    }))
 }
 
 /// Whether two states of a service are known to give the same resource of `kind`, without building it.

@@ -71,6 +71,12 @@ impl ClientClass {
         matches!(self, Self::GrpcJs | Self::Unknown)
     }
 
+    /// Whether a wait-for-ready call that finds no route waits out its deadline, even if a route arrives. C-core selects
+    /// a call's cluster only once.
+    pub(super) fn routes_calls_once(self) -> bool {
+        self == Self::GrpcCore
+    }
+
     /// How early the client may expire a served timeout. C-core takes a call's start time from a clock that lags its
     /// other clock by one to two seconds (grpc/grpc#34547), so with a 1 s timeout nearly every call fails before it is sent.
     #[must_use]

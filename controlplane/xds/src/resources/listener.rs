@@ -3,6 +3,7 @@
 use envoy_types::pb::envoy::config::core::v3::config_source::ConfigSourceSpecifier;
 use envoy_types::pb::envoy::config::core::v3::{AggregatedConfigSource, ApiVersion, ConfigSource};
 use envoy_types::pb::envoy::config::listener::v3::{ApiListener, Listener};
+use envoy_types::pb::envoy::config::route::v3::RouteConfiguration;
 use envoy_types::pb::envoy::extensions::filters::http::router::v3::Router;
 use envoy_types::pb::envoy::extensions::filters::network::http_connection_manager::v3::http_connection_manager::RouteSpecifier;
 use envoy_types::pb::envoy::extensions::filters::network::http_connection_manager::v3::http_filter::ConfigType;
@@ -22,7 +23,12 @@ pub(super) fn present(name: &str, route_config: String) -> Listener {
 /// The Listener `name` of a service that is known not to exist. Calls fail immediately, whereas omitting the Listener
 /// would make a gRPC client wait 15 seconds.
 pub(super) fn absent(name: &str, class: ClientClass) -> Listener {
-    listener(name, RouteSpecifier::RouteConfig(route::absent(name, class)))
+    inline(name, route::absent(name, class))
+}
+
+/// The Listener `name`, which contains its `routes`.
+pub(super) fn inline(name: &str, routes: RouteConfiguration) -> Listener {
+    listener(name, RouteSpecifier::RouteConfig(routes))
 }
 
 fn listener(name: &str, routes: RouteSpecifier) -> Listener {

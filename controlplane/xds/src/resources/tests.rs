@@ -121,6 +121,10 @@ fn what_does_not_exist_fails_at_once_in_each_client() {
         // An unknown client may be grpc-js, whose calls would hang.
         let may_be_js = matches!(class, ClientClass::GrpcJs | ClientClass::Unknown);
         for asked in ["nothing.shop", "not a name", "grpc/server?xds.resource.listening_address=nowhere"] {
+            if (class, asked) == (ClientClass::GrpcCore, "nothing.shop") {
+                // The next test covers this case.
+                continue;
+            }
             let listener: Listener = decode(&encoded(Kind::Lds, asked, &Served::Absent, class));
             let Some(RouteSpecifier::RouteConfig(routes)) = manager(&listener).route_specifier else { panic!() };
             if may_be_js {
@@ -142,6 +146,25 @@ fn what_does_not_exist_fails_at_once_in_each_client() {
                 assert_eq!(cluster, Lookup::Absent(None), "{class:?}");
             }
         }
+    }
+}
+
+#[test]
+fn c_core_waits_for_an_absent_service_in_an_empty_cluster_that_becomes_the_services() {
+    let (class, present) = (ClientClass::GrpcCore, served(&["10.0.0.1:80"]));
+    let endpoints = |name: &str, served: &Served| {
+        let cluster: Cluster = decode(&encoded(Kind::Cds, name, served, class));
+        let assignment = cluster.eds_cluster_config.unwrap().service_name;
+        decode::<ClusterLoadAssignment>(&encoded(Kind::Eds, &assignment, served, class)).endpoints.len()
+    };
+    for asked in ["checkout.shop", "checkout.shop:grpc", "checkout.shop.svc.cluster.local:8080"] {
+        let listener: Listener = decode(&encoded(Kind::Lds, asked, &Served::Absent, class));
+        let Some(RouteSpecifier::RouteConfig(inline)) = manager(&listener).route_specifier else { panic!() };
+        let routes = encoded(Kind::Rds, asked, &Served::Absent, class);
+        assert_eq!(inline, decode(&routes));
+        let client::Decoded::RouteConfiguration(routes) = accepted(&routes) else { panic!() };
+        let cluster = routed_to(&routes, asked);
+        assert_eq!([endpoints(&cluster, &Served::Absent), endpoints(&cluster, &present)], [0, 1], "{asked}");
     }
 }
 
