@@ -9,6 +9,7 @@ mod check;
 mod cli;
 mod common;
 mod compatibility;
+mod discovery;
 mod events;
 mod fleet;
 mod overrides;

@@ -325,4 +325,30 @@ mod tests {
         let passed = queue.try_recv().unwrap().updates;
         assert_eq!(Vec::from_iter(claimed), names(passed.iter().map(|(port, _)| port)));
     }
+
+    #[test]
+    fn a_held_list_keeps_its_family_until_the_source_has_synced() {
+        let port: ServicePort = "a.shop:80".parse().unwrap();
+        let mut delta = DeltaClient::new(TYPE_URL, Node::default());
+        delta.subscribe(names([&port]));
+        let first = delta.connected().unwrap();
+        let source = tracked::Sender::<addressing::Addressing, _>::default();
+        let mut asking = Asking {
+            cluster: "b".parse().unwrap(),
+            delta,
+            wanted: tracked::Sender::default().subscribe(),
+            addressing: source.subscribe(),
+            families: [(port.clone(), Some(Family::V4))].into(),
+            events: mpsc::channel(1).0,
+        };
+        let family =
+            |request: DeltaDiscoveryRequest| request.resource_locators_subscribe[0].dynamic_parameters[FAMILY].clone();
+        assert_eq!(family(asking.with_families(first)), "IPv4");
+        assert_eq!(asking.follow_families(), []);
+
+        let own = addressing::ServiceAddressing { families: [Some(Family::V6), None], ..Default::default() };
+        source.edit(|addressing| addressing.update(true, [(port.service.clone(), own)].into()));
+        let renewal = asking.follow_families().pop().unwrap();
+        assert_eq!(family(asking.with_families(renewal)), "IPv6");
+    }
 }

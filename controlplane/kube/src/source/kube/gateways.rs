@@ -383,6 +383,7 @@ mod tests {
         let (service, gateway) = (json!({"group": "", "kind": "Service", "name": "a"}), json!({"name": "edge"}));
         let kept = of(json!([gateway, service]), json!([])).unwrap().unwrap();
         assert_eq!((kept.metadata.name.as_str(), kept.spec.parent_refs.len()), ("r", 2));
+        assert!(of(json!([{"group": "core", "kind": "Service", "name": "a"}]), json!([])).unwrap().is_some());
         let import = json!({"group": "multicluster.x-k8s.io", "kind": "ServiceImport", "name": "a"});
         assert!(of(json!([import]), json!([])).unwrap().is_some());
         assert!(of(json!([gateway]), json!([])).unwrap().is_none());

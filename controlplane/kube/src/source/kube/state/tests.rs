@@ -378,6 +378,39 @@ fn service_fields_that_do_not_apply_are_noted_and_hostnames_are_kept() {
     assert_eq!(apply(json!({"ports": [{"port": 80}], "sessionAffinity": "None"})), (1, String::new()));
 }
 
+#[test]
+fn a_dual_stack_service_is_counted_in_its_first_family_and_offered_in_its_second() {
+    use portolan_federation::addressing::Family;
+    use serde_json::{from_value, json};
+
+    use super::super::project;
+
+    let (mut state, id) = (synced(), ServiceId::new("a", "shop").unwrap());
+    let six = json!({
+        "metadata": {"namespace": "shop", "labels": {"kubernetes.io/service-name": "a"}}, "addressType": "IPv6",
+        "ports": [{"port": 8080}], "endpoints": [{"addresses": ["fd00::1"], "hostname": "a-0"}],
+    });
+    let projected = project::slice(from_value(six).unwrap(), false);
+    take(&mut state, [Update::Slice(Event::Apply(Object { name: name("a-6"), uid: None, projected }))]);
+    // The API server stores an annotation without a value as empty text.
+    let metadata = json!({"name": "a", "namespace": "shop", "annotations": {"owner": ""}});
+    let dual = json!({"metadata": metadata, "spec": {"ipFamilies": ["IPv6", "IPv4"], "ports": [{"port": 80}]}});
+    let projected = project::service(from_value(dual).unwrap());
+    take(&mut state, [Update::Service(Event::Apply(Object { name: name("a"), uid: None, projected }))]);
+    assert_eq!(shown(&state.services().unwrap()), ["a.shop [fd00::1]:8080 Ready 1"]);
+    assert!(state.status().warnings.is_empty());
+
+    let addressing = state.take_addressing().remove(&id).unwrap();
+    assert_eq!(addressing.families, [Some(Family::V6), Some(Family::V4)]);
+    assert_eq!(*addressing.hosts, [("a-0".into(), "fd00::1".parse().unwrap())]);
+    let second = LocalServices { synced: true, services: [(id.clone(), addressing.second.unwrap())].into() };
+    assert_eq!(shown(&second), ["a.shop 10.1.0.1:8080 Ready 1"]);
+
+    take(&mut state, [Update::Service(Event::Delete(object("a", service("a", None))))]);
+    state.services();
+    assert_eq!(state.take_addressing(), [(id, ServiceAddressing::default())].into());
+}
+
 impl State {
     /// All services, if any has changed.
     pub(in crate::source::kube) fn services(&mut self) -> Option<LocalServices> {
