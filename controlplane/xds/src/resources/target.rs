@@ -8,7 +8,6 @@ use portolan_core::catalog::details::Details;
 use portolan_core::catalog::model::{Served, ServedService};
 use portolan_topology::names::ClusterName;
 use portolan_topology::plan::PlannedLocality;
-use portolan_topology::service::Endpoint;
 
 use super::Kind;
 use super::name::{CLUSTER_SUFFIX, CLUSTERSET_SUFFIX, ResourceName, ResourceNameError, split_route, with_route};
@@ -104,10 +103,12 @@ pub(super) fn only_host(served: &Served, host: &str, details: &Details) -> Serve
     let hosts = details.services.get(&service.plan.service).into_iter().flat_map(|details| &details.hosts);
     let dashed = [".", ":"].into_iter().filter_map(|separator| host.replace('-', separator).parse().ok());
     let addresses: Vec<IpAddr> = hosts.filter(|(name, _)| **name == *host).map(|(_, ip)| *ip).chain(dashed).collect();
-    let found = service.plan.priorities.iter().flatten().find_map(|planned| {
-        let is_it = |endpoint: &&Endpoint| addresses.contains(&endpoint.address.ip());
-        Some((planned, service.endpoints.get(&planned.locality)?.iter().find(is_it)?.clone()))
+    let listed = service.plan.priorities.iter().flatten().flat_map(|planned| {
+        let endpoints = service.endpoints.get(&planned.locality).into_iter().flat_map(|endpoints| endpoints.iter());
+        endpoints.map(move |endpoint| (planned, endpoint))
     });
+    // A former address of the Pod may still be listed, but not as ready.
+    let found = listed.filter(|(_, it)| addresses.contains(&it.address.ip())).min_by_key(|(_, it)| it.health);
     let mut narrowed = ServedService::clone(service);
     narrowed.plan.priorities.clear();
     narrowed.endpoints.clear();
@@ -116,7 +117,7 @@ pub(super) fn only_host(served: &Served, host: &str, details: &Details) -> Serve
         let weight = std::num::NonZeroU32::MIN;
         narrowed.plan.priorities =
             vec![vec![PlannedLocality { share: 1.0, weight, unhealthy: false, ..planned.clone() }]];
-        narrowed.endpoints.insert(planned.locality.clone(), Arc::new(vec![endpoint]));
+        narrowed.endpoints.insert(planned.locality.clone(), Arc::new(vec![endpoint.clone()]));
     }
     Served::Present(Arc::new(narrowed))
 }
@@ -154,6 +155,21 @@ mod tests {
             assert_eq!(resolved(asked).as_deref(), Some(name), "{asked}");
             assert_eq!(resolved(name).as_deref(), Some(name));
         }
+    }
+
+    #[test]
+    fn a_pod_with_two_addresses_is_served_by_the_ready_one() {
+        use portolan_core::catalog::details::ServiceDetails;
+        use portolan_core::fixtures::served;
+        use portolan_topology::service::Health;
+
+        let Served::Present(mut service) = served(&["10.0.0.1:80", "[fd00::1]:80"]).to_model() else { panic!() };
+        Arc::make_mut(Arc::make_mut(&mut service).endpoints.values_mut().next().unwrap())[0].health = Health::NotReady;
+        let hosts = ["10.0.0.1", "fd00::1"].map(|address| ("a-0".into(), address.parse().unwrap())).into();
+        let own = Arc::new(ServiceDetails { hosts, ..ServiceDetails::default() });
+        let details = Details { synced: true, services: [(service.plan.service.clone(), own)].into() };
+        let Served::Present(pod) = only_host(&Served::Present(service), "a-0", &details) else { panic!() };
+        assert!(pod.is_usable(), "{pod:?}");
     }
 
     #[test]
