@@ -231,7 +231,7 @@ enum ClientCerts {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Export {
-    /// All services
+    /// All services, except in a namespace labelled portolan.dev/export=false
     All,
     /// Services with a ServiceExport, and services in a namespace labelled portolan.dev/export=true
     Declared,
