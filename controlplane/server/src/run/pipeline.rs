@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use portolan_core::catalog::LiveCatalog;
-use portolan_core::catalog::exports::Exports;
 use portolan_core::catalog::model::Streams;
 use portolan_core::overrides::Overrides;
 use portolan_core::policy::PolicyService;
@@ -177,7 +176,7 @@ impl Pipeline {
         let forbidden = Forbidden::default();
         let exports = match &inputs.kubernetes {
             Some((kube, _)) => exports::follow(&kube.client, kube.exporting, &forbidden),
-            None => watch::channel(Arc::new(Exports::everything())).1,
+            None => source.exports.clone(),
         };
         let catalog = LiveCatalog::open(cluster.clone(), &streams, disk.clone(), Timestamp::now);
         let (imported, imports) = watch::channel(BTreeSet::new());
@@ -192,6 +191,7 @@ impl Pipeline {
         let settings = Settings::new(options.xds.clone(), inputs.zones.clone());
         let xds = XdsServer::with(catalog.clone(), topology.clone(), cluster.clone(), settings);
         xds.services().follow_source(options.cluster_domain.as_deref(), source.details.clone());
+        xds.services().follow_peers(cluster.clone(), federation.remote_hosts());
         catalog.observe(xds.services().timings().clone());
         let feedback = feedback::Inputs {
             cluster: cluster.clone(),
