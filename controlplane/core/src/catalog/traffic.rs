@@ -85,7 +85,7 @@ impl Planner {
     /// The flows of all sources, as they are planned for the clients of `cluster`.
     fn flows(&self, leg: &Leg, cluster: &ClusterName, now: Duration) -> Option<Vec<(Locality, Locality, f64)>> {
         let topology = &self.inputs.topology;
-        let prepare = |Leg { query, routed }: &Leg| {
+        let prepare = |Leg { query, routed, .. }: &Leg| {
             let (PortRef::Number(port), Some(client)) = (&query.port, topology.locality(cluster, None)) else {
                 return None;
             };

@@ -68,10 +68,13 @@ async fn a_drain_moves_the_calls_of_a_canary_route_and_waits_for_its_streams() {
     release.drained("True Drained").await;
 
     for (service, rate) in [("cart", 100.0), ("cart-primary", 90.0), ("cart-canary", 10.0)] {
-        let loads = get_json(&release.east, &format!("/api/v1/loads/{service}.shop")).await;
-        let loads = loads["loads"].as_array().unwrap().iter();
-        let sum: f64 = loads.map(|it| it["total"]["requestsPerSecond"].as_f64().unwrap()).sum();
-        assert!((sum / rate - 1.0).abs() < 0.25, "{service}: {sum}");
+        let sum = async || {
+            let loads = get_json(&release.east, &format!("/api/v1/loads/{service}.shop")).await;
+            let loads = loads["loads"].as_array().unwrap().iter();
+            loads.map(|it| it["total"]["requestsPerSecond"].as_f64().unwrap()).sum::<f64>()
+        };
+        let found = poll(LIMIT, sum, |sum| (sum / rate - 1.0).abs() < 0.05).await;
+        assert!(found.is_ok(), "{service}: {found:?}");
     }
     let is_shown = async || {
         let view = get_json(&release.east, "/api/v1/dashboard/explain/cart.shop?from=e1").await;

@@ -213,10 +213,28 @@ impl<'a> Service<'a> {
             |it: &Figures| if summary.demand > 0.0 { it.share > ROUNDING } else { it.ready > 0 && !self.is_canary };
         let used = || localities.iter().filter(|(_, figures)| is_used(figures)).map(|(locality, _)| locality);
         let is_drained = |locality: &Locality| contains(&change.drain, locality);
-        let stays = used().any(is_drained) && (summary.demand > 0.0 || used().all(is_drained));
         let before = &self.prepared.assembled.view.localities;
-        let lost_some = before.iter().any(|(at, state)| state.endpoints.ready > 0 && contains(&change.lose, at));
-        let lost_all = lost_some && !self.is_canary && localities.values().all(|figures| figures.ready == 0);
+        let is_lost =
+            |at: &Locality| contains(&change.lose, at) && before.get(at).is_some_and(|it| it.endpoints.ready > 0);
+        let has_lost_all = |allowed: &dyn Fn(&Locality) -> bool| {
+            let mut own = localities.iter().filter(|(at, _)| allowed(at));
+            own.clone().any(|(at, _)| is_lost(at)) && own.all(|(_, figures)| figures.ready == 0)
+        };
+        let (mut stays, mut lost_all) = (used().any(is_drained), has_lost_all(&|_| true));
+        if summary.demand == 0.0 {
+            // Any cluster may have clients, and restrictions leave each its own destinations.
+            let remains =
+                |it: &ClusterName| change.lost_demand != LostDemand::Ends || !cover(&change.lose, it, self.topology);
+            let clients = || self.topology.clusters().filter_map(|cluster| self.topology.locality(&cluster.name, None));
+            let allows = |client: &Locality, at: &Locality| self.prepared.policy.allows(client, at);
+            stays &= clients().any(|client| {
+                let mut own = used().filter(|at| allows(&client, at)).peekable();
+                own.peek().is_some() && own.all(is_drained)
+            });
+            lost_all |=
+                clients().filter(|it| remains(&it.cluster)).any(|client| has_lost_all(&|at| allows(&client, at)));
+        }
+        let lost_all = lost_all && !self.is_canary;
         match summary.utilization.unwrap_or_default() {
             _ if summary.unserved > 0.0 || (lost_all && applies(&change.lose)) => Outcome::NoEndpoints,
             utilization if utilization > 1.0 + ROUNDING => Outcome::OverCapacity,

@@ -161,6 +161,31 @@ fn another_policy_or_topology_applies_only_after_the_change() {
 }
 
 #[test]
+fn a_restriction_counts_without_demand() {
+    let mut world = world(None);
+    world.update_remote("west-a", |west| west.demand.clear());
+    world.inputs.demand = Arc::default();
+    world.apply();
+    let drain = |scope| Question { drain: scopes(&[scope]), ..lose(&[]) };
+    let ends = || Question { lost_demand: LostDemand::Ends, ..lose(&["region=east"]) };
+    let (stays, east) = ("stayWithin: Region", "locality: {allowedRegions: [east]}");
+    for (fields, question, outcome) in [
+        ("timeout: 1s", lose(&["region=east"]), Outcome::Ok),
+        (stays, lose(&["region=east"]), Outcome::NoEndpoints),
+        (stays, lose(&["zone=e1"]), Outcome::Ok),
+        (stays, ends(), Outcome::Ok),
+        (stays, drain("region=west"), Outcome::NotDrained),
+        (stays, drain("zone=e1"), Outcome::Ok),
+        (east, ends(), Outcome::NoEndpoints),
+        (east, lose(&["region=west"]), Outcome::Ok),
+    ] {
+        let mut cases = ask(&world, &Question { policy: Some(policy(fields)), ..question }).unwrap().cases;
+        let case = cases.remove(0);
+        assert_eq!(case.services[0].after.outcome, outcome, "{fields}: {}", case.name);
+    }
+}
+
+#[test]
 fn demand_is_unserved_where_its_boundary_has_nothing_left() {
     for (boundaries, unserved) in [("{a: [east], b: [west]}", 200.0), ("{a: [east, west]}", 0.0)] {
         let text = format!("{TOPOLOGY}  boundaries: {boundaries}\n");

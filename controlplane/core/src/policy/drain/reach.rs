@@ -259,7 +259,7 @@ mod tests {
             );
             let (new, objects) = (drain(scope), portolan_topology::policy::model::parse("p", &text, None).unwrap());
             let after = crate::policy::preview::with_objects(&set(std::slice::from_ref(&new)), &objects);
-            let left = stranded(&inputs, &inputs.local, &after, &[&new], Timestamp::UNIX_EPOCH);
+            let left = stranded(&inputs, &Callers::default(), &after, &[&new], Timestamp::UNIX_EPOCH);
             let wanted = clients.map(|it| format!("checkout.shop (for clients in {it}, because of `stayWithin`)"));
             assert_eq!(left.first().map(ToString::to_string), wanted, "{value} {scope}");
         }
