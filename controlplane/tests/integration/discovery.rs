@@ -1,9 +1,10 @@
 //! What a cluster gets of another one's services: their exports, IP families and Pod names.
 
 use portolan_controlplane::Running;
-use portolan_federation::disk::MemoryDisk;
+use portolan_federation::disk::{Disk as _, MemoryDisk};
 
-use crate::common::{AdsClient, Site, call};
+use crate::common::wait;
+use crate::common::{AdsClient, LIMIT, Site, call};
 
 const POD: &str = "a-0.west-a.a.shop.svc.clusterset.local:8080";
 
@@ -99,11 +100,14 @@ async fn a_dual_stack_pod_is_served_once_in_a_family_of_the_clients_cluster() {
         until(&mut pod, &[address]).await;
     }
 
+    pods(&site, "127.0.0.5");
+    let stored = || disk.read("lists/west-a/a.shop-8080").unwrap().unwrap_or_default();
+    wait::until(LIMIT, "the list is stored", async || String::from_utf8_lossy(&stored()).contains("127.0.0.5")).await;
     drop((far, pod));
     west.stop().await;
     east.stop().await;
     let east = site.start_on("east-a", &disk).await;
-    until(&mut AdsClient::connect(&east, "e1", POD).await, &["127.0.0.4"]).await;
+    until(&mut AdsClient::connect(&east, "e1", POD).await, &["127.0.0.5"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
