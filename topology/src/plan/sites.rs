@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 
 use super::spoilt;
 use crate::names::Locality;
+use crate::policy::model::Effective;
 use crate::policy::{ActiveDrain, Capacity, EffectivePolicy};
 use crate::topology::{Cluster, Topology};
 use crate::view::{Liveness, ServiceView};
@@ -48,6 +49,8 @@ pub(super) struct World<'a> {
     pub(super) view: &'a ServiceView,
     pub(super) topology: &'a Topology,
     pub(super) policy: &'a EffectivePolicy,
+    /// The policy with all fields, if the caller has it.
+    pub(super) full_policy: Option<&'a Effective>,
     /// The localities that list an endpoint, sorted.
     pub(super) sites: Vec<Site<'a>>,
     /// The target utilization, above 0.
@@ -84,7 +87,7 @@ impl<'a> World<'a> {
                 failed,
             }
         });
-        Self { view, topology, policy, sites: spoilt(sites.collect()), target }
+        Self { view, topology, policy, full_policy: None, sites: spoilt(sites.collect()), target }
     }
 }
 

@@ -16,6 +16,7 @@ use super::tiers::Layout;
 use crate::feedback::Feedback;
 use crate::names::Locality;
 use crate::policy::EffectivePolicy;
+use crate::policy::model::Effective;
 use crate::topology::Topology;
 use crate::view::{Liveness, ServiceView};
 
@@ -30,6 +31,13 @@ const ROUNDS: usize = 5;
 #[must_use]
 pub fn target(view: &ServiceView, client: &Locality, topology: &Topology, policy: &EffectivePolicy) -> Plan {
     Solution::new(view, topology, policy, &Feedback::default()).plan(client)
+}
+
+/// Like [`target`], with all policy fields.
+#[doc(hidden)]
+#[must_use]
+pub fn full_target(view: &ServiceView, client: &Locality, topology: &Topology, policy: &Effective) -> Plan {
+    Solution::full(view, topology, policy, &Feedback::default()).plan(client)
 }
 
 /// The target allocation for all sources of one service port. The same input gives the same solution on every control
@@ -84,6 +92,16 @@ impl<'a> Solution<'a> {
         let world = World::new(view, topology, policy);
         let (layout, capacities) = (Layout::new(&world), Capacities::new(&world, &feedback.estimates));
         Self { world, layout, capacities, feedback, cluster_local: None, solved: OnceLock::new() }
+    }
+
+    /// Like [`Solution::new`], with all policy fields. Clusters that `stayWithin` excludes appear nowhere in a plan,
+    /// because the released [`OmittedBecause`](super::OmittedBecause) cannot name that reason.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn full(view: &'a ServiceView, topology: &'a Topology, policy: &'a Effective, feedback: &'a Feedback) -> Self {
+        let mut solution = Self::new(view, topology, policy, feedback);
+        solution.world.full_policy = Some(policy);
+        solution
     }
 
     /// Adds the requests per second, by source, to the service's cluster-local name. They use capacity and cannot move.

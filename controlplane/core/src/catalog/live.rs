@@ -17,11 +17,12 @@ use portolan_topology::changes::Selection;
 use portolan_topology::names::{ClusterName, Locality, ServiceId, ServicePort};
 use portolan_topology::policy::model::PolicySet;
 use portolan_topology::service::{LocalService, LocalServices};
-use portolan_topology::topology::Topology;
+use portolan_topology::topology::{FullTopology, Topology};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::call::{Call, RouteTable};
 use super::core::{Core, Explanation, Listed, PlanKey, Subscription, since_epoch};
 use super::distinct::Duplicate;
 use super::findings::{Controls, Findings};
@@ -45,6 +46,8 @@ const SAVE_AFTER: Duration = Duration::from_secs(2);
 pub struct Streams {
     /// The topology in effect.
     pub topology: watch::Receiver<Arc<Topology>>,
+    /// The same with all fields, unless a program supplies it. It changes just before `topology` does.
+    pub full_topology: Option<watch::Receiver<Arc<FullTopology>>>,
     /// The services discovered by the local source.
     pub local: watch::Receiver<Arc<LocalServices>>,
     /// The state received from other clusters.
@@ -53,6 +56,13 @@ pub struct Streams {
     pub policy: watch::Receiver<Option<Arc<PolicySet>>>,
     /// The request rates of this cluster's clients.
     pub demand: watch::Receiver<Arc<Demand>>,
+}
+
+impl Streams {
+    fn full_topology(&self) -> Arc<FullTopology> {
+        let released = || Arc::new(self.topology.borrow().clone().into());
+        self.full_topology.as_ref().map_or_else(released, |full| full.borrow().clone())
+    }
 }
 
 /// The catalog of one control plane.
@@ -135,7 +145,7 @@ impl LiveCatalog {
         let mut last = logged(memory::load_services(disk.as_ref())).flatten();
         let inputs = Inputs {
             cluster: cluster.clone(),
-            topology: streams.topology.borrow().clone(),
+            topology: streams.full_topology(),
             local: completed(streams.local.borrow().clone(), &mut last),
             remote: streams.remote.borrow().clone(),
             policy: streams.policy.borrow().clone(),
@@ -167,7 +177,7 @@ impl LiveCatalog {
     #[must_use]
     pub fn explain(&self, query: &Query) -> Option<Explanation> {
         let now = self.clock.now();
-        let excerpt = self.lock().excerpt_for(query, now)?;
+        let excerpt = self.lock().excerpt_for(query.clone(), now)?;
         excerpt.explain(query, now)
     }
 
@@ -175,7 +185,7 @@ impl LiveCatalog {
     #[must_use]
     pub fn endpoints(&self, query: &Query) -> Option<Listed> {
         let now = self.clock.now();
-        let excerpt = self.lock().excerpt_for(query, now)?;
+        let excerpt = self.lock().excerpt_for(query.clone(), now)?;
         excerpt.endpoints(query, now)
     }
 
@@ -215,7 +225,7 @@ impl LiveCatalog {
     #[must_use]
     #[doc(hidden)]
     pub fn snapshot_of(&self, service: &ServiceId) -> Inputs {
-        self.lock().inputs_of(service)
+        self.lock().inputs_of(&[service])
     }
 
     /// Replaces the findings of clusters, and replans the services whose findings changed.
@@ -254,7 +264,7 @@ impl LiveCatalog {
     #[doc(hidden)]
     pub fn basis(&self, key: &PlanKey) -> Basis {
         let now = self.clock.now();
-        let excerpt = self.lock().excerpt(key, now);
+        let excerpt = self.lock().excerpt(key.clone(), now);
         excerpt.basis(key, now)
     }
 
@@ -345,9 +355,10 @@ impl LiveCatalog {
                 () = self.asked.notified() => {}
                 () = tokio::time::sleep_until(timer) => {}
             }
+            streams.topology.mark_unchanged();
             let settings = Inputs {
                 cluster: self.cluster.clone(),
-                topology: streams.topology.borrow_and_update().clone(),
+                topology: streams.full_topology(),
                 policy: streams.policy.borrow_and_update().clone(),
                 demand: streams.demand.borrow_and_update().clone(),
                 gateways: gateways.borrow_and_update().clone(),
@@ -423,20 +434,43 @@ fn completed(shown: Arc<LocalServices>, last: &mut Option<Last>) -> Arc<LocalSer
 impl LiveCatalog {
     /// Subscribes to `query`. The receiver always holds the latest answer, and keeps the subscription alive.
     #[doc(hidden)]
-    pub fn subscribe(&self, query: Query) -> watch::Receiver<Served> {
+    pub fn subscribe(&self, query: impl Into<Call>) -> watch::Receiver<Served> {
         let receiver = self.step(|core, now| core.watch(query, now));
         self.asked.notify_one();
         receiver
+    }
+
+    /// The plan that is or would be served for `call`, without subscribing to it.
+    #[doc(hidden)]
+    pub fn preview(&self, call: &Call) -> Served {
+        let (core, now) = (self.lock(), self.clock.now());
+        // A name that does not resolve needs no plan.
+        let Some(excerpt) = core.excerpt_for(call.clone(), now) else { return core.preview(call, now) };
+        drop(core);
+        excerpt.preview(call, now)
+    }
+
+    /// Whether some client dials the federated name of `service`.
+    pub(super) fn is_dialed(&self, service: &ServiceId) -> bool {
+        self.core.lock().is_dialed(service)
     }
 }
 
 impl Catalog for LiveCatalog {
     fn watch(&self, query: Query) -> watch::Receiver<super::served::Served> {
         let _subscription = self.subscribe(query.clone());
-        self.core.lock().slot(&query).expect("a query with a subscriber has a slot").subscribe_released()
+        self.core.lock().slot(&query.into()).expect("a query with a subscriber has a slot").subscribe_released()
     }
 
     fn answers(&self, query: Query) -> Answers {
         Answers::Model(self.subscribe(query))
+    }
+
+    fn answers_to(&self, call: Call) -> Answers {
+        Answers::Model(self.subscribe(call))
+    }
+
+    fn set_routes(&self, routes: RouteTable) {
+        self.core.lock().planner.routes = Arc::new(routes);
     }
 }

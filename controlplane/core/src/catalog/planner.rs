@@ -1,23 +1,25 @@
 //! Everything that plans are made from, and how it becomes the solver's input for one service port. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use portolan_topology::feedback::{Feedback, Limit, Mode, Modes};
-use portolan_topology::names::{ClusterName, Locality, ServiceId};
-use portolan_topology::plan::{Load, Plan, Solution, target};
-use portolan_topology::policy::Warmup;
+use portolan_topology::names::{ClusterName, Locality, ServiceId, ServicePort};
+use portolan_topology::plan::{Load, Plan, Solution, full_target};
 use portolan_topology::policy::model::{Effective, PolicySet};
+use portolan_topology::policy::{Warmup, WeightedCluster};
 use portolan_topology::topology::Topology;
 
 use super::arrivals::Arrivals;
 use super::assemble::{Assembled, Waiting, assemble, listed_regions};
+use super::call::RouteTable;
 use super::core::{PlanKey, timestamp};
 use super::distinct::{Duplicate, has_duplicates, keep_nearest};
 use super::findings::{AllFindings, Controls};
 use super::inputs::Inputs;
 use super::policies::Index;
+use super::ports::Reference;
 use super::resolve::port_name;
 use super::served::NameScope;
 use super::standby_set::{self, StandbySet};
@@ -39,9 +41,12 @@ pub struct Basis {
     pub terminating: bool,
     /// How many regions have endpoints that are not served, because nearer ones are enough for a failover.
     pub further_regions: usize,
+    /// Where `stayWithin` keeps the calls, and the clusters that it leaves out, in words.
+    pub stay_within: Option<String>,
 }
 
 /// The planner's inputs. Without duplicate addresses, they are the same for all clients of one cluster.
+#[derive(Clone)]
 pub(super) struct Prepared {
     pub(super) assembled: Assembled,
     pub(super) policy: Effective,
@@ -59,8 +64,21 @@ pub(super) struct Prepared {
 
 impl Prepared {
     pub(super) fn solve<'a>(&'a self, topology: &'a Topology) -> Solution<'a> {
-        Solution::new(&self.assembled.view, topology, &self.policy, &self.feedback)
+        Solution::full(&self.assembled.view, topology, &self.policy, &self.feedback)
             .with_cluster_local(&self.local_demand)
+    }
+
+    /// Narrows the inputs to the `cluster` of a Pod that is called by name, if there is one. Restrictions still apply.
+    /// Rules that only shift calls do not, because these have nowhere else to go.
+    pub(super) fn for_pod_in(mut self, cluster: Option<&ClusterName>) -> Self {
+        let Some(cluster) = cluster else { return self };
+        self.assembled.view.localities.retain(|locality, _| locality.cluster == *cluster);
+        self.assembled.endpoints.retain(|locality, _| locality.cluster == *cluster);
+        self.assembled.waiting.retain(|locality| locality.cluster == *cluster);
+        self.policy.locality.cluster_weights = None;
+        self.policy.drains.clear();
+        self.feedback = Feedback::default();
+        self
     }
 
     pub(super) fn standby_set(&self, plan: &Plan) -> StandbySet {
@@ -79,6 +97,8 @@ pub struct Planner {
     pub(super) arrivals: Arrivals,
     /// The last wall clock reading, and the catalog time at which it was taken.
     pub(super) wall: (Duration, Duration),
+    /// The routes of this cluster's clients. Only predictions read them: a subscription names the dialed service itself.
+    pub(super) routes: Arc<RouteTable>,
     /// The index of the policy in `inputs`.
     index: Arc<Index>,
 }
@@ -87,7 +107,7 @@ impl Planner {
     pub(super) fn new(inputs: Inputs, now: Duration) -> Self {
         let index = Arc::new(inputs.policy.as_deref().map(Index::of).unwrap_or_default());
         let (findings, controls, arrivals) = Default::default();
-        Self { inputs, findings, controls, arrivals, wall: (now, now), index }
+        Self { inputs, findings, controls, arrivals, wall: (now, now), routes: Arc::default(), index }
     }
 
     /// Replaces the policy objects, and returns the previous ones.
@@ -103,25 +123,49 @@ impl Planner {
     }
 
     fn policy(&self, service: &ServiceId, port: Option<&str>, now: Duration) -> Effective {
-        let relevant = self.inputs.policy.as_ref().map(|set| self.index.relevant(set, service));
+        let relevant = self.inputs.policy.as_ref().map(|set| self.index.relevant(set, &[service]));
         relevant.map(|set| set.effective(service, port, timestamp(self.wall_at(now)))).unwrap_or_default()
     }
 
+    fn inherited(&self, backend: (&ServiceId, Option<&str>), dialed: &ServicePort, now: Duration) -> Effective {
+        let ServicePort { service, port } = dialed;
+        let port = Reference::find(&self.inputs, service, *port).and_then(|it| it.port.name.as_deref());
+        let relevant = self.inputs.policy.as_ref().map(|set| self.index.relevant(set, &[backend.0, service]));
+        relevant.map(|set| set.inherited(backend, (service, port), timestamp(self.wall_at(now)))).unwrap_or_default()
+    }
+
     pub(super) fn prepare(&self, key: &PlanKey, now: Duration, waiting: Waiting) -> Prepared {
+        self.prepare_via(key, None, now, waiting)
+    }
+
+    /// Like [`Planner::prepare`], for the calls that a route of `dialed` sends to the service of `key`.
+    pub(super) fn prepare_via(
+        &self,
+        key: &PlanKey,
+        dialed: Option<&ServicePort>,
+        now: Duration,
+        waiting: Waiting,
+    ) -> Prepared {
         let Inputs { cluster, topology, .. } = &self.inputs;
         let port = port_name(&self.inputs, key);
-        let mut policy = self.policy(&key.service, port, now);
+        let mut policy = match dialed {
+            None => self.policy(&key.service, port, now),
+            Some(dialed) => self.inherited((&key.service, port), dialed, now),
+        }
+        .within(topology);
+        let services = || [&key.service].into_iter().chain(dialed.map(|dialed| &dialed.service));
         // The local Service's warm-up annotation applies unless a policy sets `warmup`.
         let annotated = || self.inputs.local.services.get(&key.service)?.warmup;
         let window = |window| Warmup { window, ..Warmup::default() };
         policy.warmup = policy.warmup.or_else(|| annotated().map(window));
         if key.client.cluster == *cluster {
-            policy.drains.extend(self.controls.overrides.drains(&key.service));
+            policy.drains.extend(services().flat_map(|service| self.controls.overrides.drains(service)));
         }
         let mut assembled = assemble(&self.inputs, key, waiting);
         let sharded = assembled.endpoints.values().flatten().any(|endpoint| endpoint.shard.is_some());
         let Controls { defaults, old_cluster, overrides } = &self.controls;
-        policy.modes = overrides.modes(&key.service, policy.resolve_modes(*defaults, *old_cluster, sharded));
+        let modes = policy.resolve_modes(*defaults, *old_cluster, sharded);
+        policy.modes = services().fold(modes, |modes, service| overrides.modes(service, modes));
         let feedback = self.findings.feedback(&self.inputs, key, policy.modes);
         let mut local_demand = self.findings.local_demand(&self.inputs, &key.service);
         if key.scope == NameScope::Cluster {
@@ -131,10 +175,13 @@ impl Planner {
                 *demand.entry(source).or_default() += rate;
             }
             demand.retain(|source, _| source.cluster == key.client.cluster);
+            // These calls have nowhere else to go, so they need no entry in `clusterWeights`.
+            let is_own = |it: &WeightedCluster| it.cluster == key.client.cluster && it.weight > 0;
+            policy.locality.cluster_weights.take_if(|weights| !weights.iter().any(is_own));
         }
         let mut duplicates = Vec::new();
         if has_duplicates(&assembled.endpoints) {
-            let wanted = target(&assembled.view, &key.client, topology, &policy);
+            let wanted = full_target(&assembled.view, &key.client, topology, &policy);
             duplicates = keep_nearest(&mut assembled, &wanted);
         }
         let aged = policy.warmup.and_then(|warmup| self.arrivals.age(&assembled, &key.service_port(), &warmup, now));
@@ -188,7 +235,12 @@ impl Planner {
         let Prepared { assembled, policy, feedback, terminating, .. } = prepared;
         let limits = feedback.limits.get(&key.client).cloned().unwrap_or_default();
         let demand = assembled.view.demand.get(&key.client).copied();
-        Basis { modes: policy.modes, demand, loads, limits, terminating, further_regions }
+        let outside = assembled.view.localities.keys().filter(|it| !policy.stays_within(&key.client, it));
+        let outside = Vec::from_iter(BTreeSet::from_iter(outside.map(|it| it.cluster.as_str()))).join(", ");
+        let stay_within = policy
+            .describe_stay(&key.client)
+            .map(|kept| if outside.is_empty() { kept } else { format!("{kept}; left out: {outside}") });
+        Basis { modes: policy.modes, demand, loads, limits, terminating, further_regions, stay_within }
     }
 
     pub(super) fn usages(&self, now: Duration) -> Usages {

@@ -35,7 +35,7 @@ fn inputs() -> Inputs {
     };
     Inputs {
         cluster: "use1-a".parse().unwrap(),
-        topology: Arc::new(topology()),
+        topology: Arc::new(Arc::new(topology()).into()),
         local: Arc::new(LocalServices { synced: true, services: [(id, Arc::new(service))].into() }),
         remote: Arc::default(),
         policy: Some(Arc::default()),
@@ -78,7 +78,7 @@ fn own_share(served: &Served) -> f64 {
     entries.filter(|planned| planned.locality == place("a")).map(|planned| planned.share).sum()
 }
 
-fn remembered(core: &Core, now: Duration) -> HashMap<super::PlanKey, Remembered> {
+fn remembered(core: &Core, now: Duration) -> HashMap<super::core::Key, Remembered> {
     core.to_remember(now).into_iter().collect()
 }
 

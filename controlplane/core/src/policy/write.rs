@@ -110,6 +110,7 @@ impl PolicyService {
         let (mut warnings, mut unforced) = (Vec::new(), Vec::new());
         if let PolicyChange::Apply(objects) = &change {
             warnings = self.check_reach(&after, objects, at)?;
+            warnings.extend(super::warnings::of(&self.catalog.snapshot(), &after, objects));
             unforced.extend(drains(objects).filter(|drain| !drain.spec.force).cloned());
             let conflicts = conflicts(&after);
             for (key, conflict) in objects.iter().filter_map(|object| conflicts.get_key_value(&object.key())) {
@@ -208,12 +209,14 @@ impl PolicyService {
             return BTreeMap::new();
         }
         let inputs = self.catalog.snapshot();
-        let exported = self.exports.borrow().of(&inputs.local);
-        let local = self.stranded_beside_local_drains(after, drains, now).into_iter().map(|(service, cluster)| {
-            let described = format!("{service} (for clients in {cluster}, which has a local drain)");
-            (service, described)
-        });
-        let everywhere = stranded(&inputs, &exported, after, drains, now);
+        let callers = self.callers(&inputs);
+        let local = self.stranded_beside_local_drains((&inputs, &callers), after, drains, now).into_iter().map(
+            |(service, cluster)| {
+                let described = format!("{service} (for clients in {cluster}, which has a local drain)");
+                (service, described)
+            },
+        );
+        let everywhere = stranded(&inputs, &callers, after, drains, now);
         local.chain(everywhere.iter().map(|it| (it.service.clone(), it.to_string()))).collect()
     }
 
@@ -287,7 +290,7 @@ pub(super) fn preview(before: &PolicySet, change: &PolicyChange) -> PolicySet {
 }
 
 /// Rejects a field unless every cluster is known to read it. An older one would store the object without it.
-fn check_readable(object: &PolicyObject, fleet: &Fleet) -> Result<(), Refusal> {
+pub(super) fn check_readable(object: &PolicyObject, fleet: &Fleet) -> Result<(), Refusal> {
     object.gates().into_iter().try_for_each(|(gate, fields)| {
         let what = format!("sets `{}`", fields.join("` and `"));
         check_feature(&object.key(), gate.feature, &what, gate.instead, fleet)

@@ -30,8 +30,11 @@ pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
 impl Admin {
     pub(super) fn status(&self) -> Extended<Status> {
         let Extended { mut base, mut extension } = self.summary();
-        extension.service_notes = notes::all(&self.catalog.snapshot(), &self.xds.services().details());
-        for (service, note) in self.feedback.outflows.borrow().iter() {
+        let inputs = self.catalog.snapshot();
+        extension.service_notes = notes::all(&inputs, &self.xds.services().details());
+        let remote_routes = self.remote_route_notes(&inputs);
+        drop(inputs);
+        for (service, note) in self.feedback.outflows.borrow().iter().chain(&remote_routes) {
             extension.service_notes.entry(service.clone()).or_default().push(note.clone());
         }
         let (usages, gateways) = (self.catalog.usages(), self.gateways.borrow().clone());
@@ -53,6 +56,8 @@ impl Admin {
         for (kind, why) in self.forbidden.kinds().borrow().iter() {
             source.errors.entry(kind.clone()).or_insert_with(|| why.clone());
         }
+        let mut file = self.topology_status.borrow().as_ref().clone();
+        file.warnings.extend(self.policy.boundaries_warning());
         let seconds_since = |since| u64::try_from(Timestamp::now().duration_since(since).as_secs()).unwrap_or(0);
         let base = Status {
             cluster: self.cluster.clone(),
@@ -61,11 +66,7 @@ impl Admin {
             version: VERSION.to_owned(),
             uptime_seconds: self.started.elapsed().as_secs(),
             not_ready: self.readiness.left().into_iter().map(str::to_owned).collect(),
-            topology: TopologyShown {
-                name: inputs.topology.name.clone(),
-                hash: inputs.topology.short_hash(),
-                file: self.topology_status.borrow().as_ref().clone(),
-            },
+            topology: TopologyShown { name: inputs.topology.name.clone(), hash: inputs.topology.short_hash(), file },
             source_silent_seconds: source.silent_since.map(seconds_since),
             source_remembered_seconds: self.catalog.remembered_from().map(seconds_since),
             source,
@@ -101,13 +102,15 @@ impl Admin {
     /// What the plan for `query` is based on.
     pub(super) fn basis(&self, query: &Query, port: u16) -> PlanBasis {
         let key = PlanKey { service: query.service.clone(), port, scope: query.scope, client: query.client.clone() };
-        let Basis { modes, demand, loads, limits, terminating, further_regions } = self.catalog.basis(&key);
+        let Basis { modes, demand, loads, limits, terminating, further_regions, stay_within } =
+            self.catalog.basis(&key);
         let mut paths = self.feedback.paths.borrow().to_vec();
         paths.retain(|it| {
             (&it.service, it.port, it.scope, &it.status.source) == (&key.service, port, key.scope, &key.client)
         });
         let limits = limits.into_iter().map(|(destination, limit)| LimitShown { destination, limit }).collect();
         let mut notes = self.notes(&query.service);
+        notes.extend(stay_within);
         if terminating {
             notes.push("no endpoint is ready, so terminating endpoints that still serve count as ready".to_owned());
         }
@@ -116,11 +119,14 @@ impl Admin {
                 "more distant regions that are not served until a failover needs them: {further_regions}"
             ));
         }
-        PlanBasis { modes, demand, loads, paths, limits, notes }
+        PlanBasis { modes, demand, loads, paths, limits, notes, rules: Vec::new() }
     }
 
     pub(super) fn notes(&self, service: &ServiceId) -> Vec<String> {
-        notes::of(&self.catalog.snapshot_of(service), &self.xds.services().details(), service)
+        let inputs = self.catalog.snapshot_of(service);
+        let mut notes = notes::of(&inputs, &self.xds.services().details(), service);
+        notes.extend(self.remote_route_note(&inputs, service));
+        notes
     }
 
     fn certificate(&self) -> CertificateShown {

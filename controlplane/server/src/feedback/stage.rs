@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use portolan_core::catalog::Demand;
+use portolan_core::catalog::call::Call;
 use portolan_core::catalog::findings::{Controls, Findings};
 use portolan_core::catalog::model::Served;
 use portolan_core::catalog::served::{NameScope, PortRef, Query};
@@ -58,7 +59,7 @@ pub(super) struct Stage {
     /// The state of each port, as JSON.
     states: Entries,
     /// The queries that this replica's catalog serves, by service.
-    queries: BTreeMap<ServiceId, BTreeSet<Query>>,
+    queries: BTreeMap<ServiceId, BTreeSet<Call>>,
     /// On the publisher, the other replicas' subscriptions. They make the catalog plan for those clients too.
     held: BTreeMap<ServiceId, Vec<watch::Receiver<Served>>>,
     /// The evidence of all services about each zone, while this replica runs the estimators.
@@ -180,13 +181,14 @@ impl Stage {
         self.follow_replicas(now);
         self.follow_resets(now);
         self.follow_catalog(now);
-        let own = self.feed.take();
-        for (query, batch) in &own {
-            if let Some(key) = self.port_key(query).filter(|key| self.ports.contains_key(key)) {
-                self.errors.lock().record(key.name(), batch);
+        for (query, outcomes) in self.feed.take_outcomes() {
+            // A canary has no estimator.
+            let exists = |key: &PortKey| self.ports.contains_key(key) || self.inputs.catalog.port_of(&query).is_some();
+            if let Some(key) = self.port_key(&query).filter(exists) {
+                self.errors.lock().record(key.name(), outcomes);
             }
         }
-        let batches = self.replicas.route(own, now);
+        let batches = self.replicas.route(self.feed.take(), now);
         self.report_successes(&batches);
         for (query, batch) in self.replicas.take_unheard().into_iter().chain(batches) {
             if let Some(port) = self.port_key(&query).and_then(|key| self.ports.get_mut(&key)) {
@@ -260,7 +262,7 @@ impl Stage {
         self.dirty.shared |= new_role || resynchronized;
         for service in clients {
             let others = self.replicas.clients(&service).into_iter().filter(|_| self.replicas.publishes());
-            let queries: BTreeSet<Query> = others.flat_map(|clients| clients.queries).collect();
+            let queries: BTreeSet<Call> = others.flat_map(|clients| clients.queries).collect();
             let held: Vec<_> = queries.into_iter().map(|query| self.inputs.catalog.subscribe(query)).collect();
             drop(if held.is_empty() { self.held.remove(&service) } else { self.held.insert(service.clone(), held) });
             self.dirty.services.insert(service);
@@ -310,7 +312,8 @@ impl Stage {
                     now,
                 );
             }
-            let queries: BTreeSet<Query> = subscriptions.into_iter().map(|subscription| subscription.query).collect();
+            let queries: BTreeSet<Call> =
+                subscriptions.into_iter().map(|it| Call { query: it.query, via: it.via, pod_cluster: None }).collect();
             if self.queries.remove(&service).unwrap_or_default() != queries {
                 self.dirty.services.insert(service.clone());
             }

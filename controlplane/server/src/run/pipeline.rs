@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use portolan_core::catalog::LiveCatalog;
-use portolan_core::catalog::exports::Exports;
 use portolan_core::catalog::model::Streams;
 use portolan_core::overrides::Overrides;
 use portolan_core::policy::PolicyService;
@@ -138,6 +137,7 @@ pub(super) struct Pipeline {
     pub(super) loads: Arc<LoadStore>,
     pub(super) drain_meter: Arc<DrainMeter>,
     _drain_task: AbortOnDropHandle<()>,
+    _routes_task: AbortOnDropHandle<()>,
     pub(super) forbidden: Forbidden,
     pub(super) tasks: Tasks,
     /// The endpoint lists that ServiceImports need.
@@ -167,6 +167,7 @@ impl Pipeline {
         tasks::spawn("hanging calls", evidence::run(loads.clone(), hanging_slot)).detach();
         let streams = Streams {
             topology: topology.clone(),
+            full_topology: inputs.full_topology.clone(),
             local: source.services.snapshots(),
             remote: federation.remote(),
             policy: loaded_policy(federation.policy(), topology.clone()),
@@ -175,7 +176,7 @@ impl Pipeline {
         let forbidden = Forbidden::default();
         let exports = match &inputs.kubernetes {
             Some((kube, _)) => exports::follow(&kube.client, kube.exporting, &forbidden),
-            None => watch::channel(Arc::new(Exports::everything())).1,
+            None => source.exports.clone(),
         };
         let catalog = LiveCatalog::open(cluster.clone(), &streams, disk.clone(), Timestamp::now);
         let (imported, imports) = watch::channel(BTreeSet::new());
@@ -190,6 +191,7 @@ impl Pipeline {
         let settings = Settings::new(options.xds.clone(), inputs.zones.clone());
         let xds = XdsServer::with(catalog.clone(), topology.clone(), cluster.clone(), settings);
         xds.services().follow_source(options.cluster_domain.as_deref(), source.details.clone());
+        xds.services().follow_peers(cluster.clone(), federation.remote_hosts());
         catalog.observe(xds.services().timings().clone());
         let feedback = feedback::Inputs {
             cluster: cluster.clone(),
@@ -238,6 +240,7 @@ impl Pipeline {
         let (measured, measurements) = watch::channel(Arc::default());
         let measuring =
             crate::drains::run(cluster.clone(), federation.clone(), drain_meter.clone(), last_run, measured);
+        let routes = crate::admin::remote_routes::gossip(federation.exchange().clone(), xds.services().diverted());
         let policy = PolicyService {
             measurements,
             cluster: cluster.clone(),
@@ -268,6 +271,7 @@ impl Pipeline {
             loads,
             drain_meter,
             _drain_task: tasks::spawn("drain meter", measuring),
+            _routes_task: tasks::spawn("route gossip", routes),
             forbidden,
             tasks: Tasks::current(),
             imported,
@@ -341,7 +345,9 @@ fn loaded_policy(
     mut topology: watch::Receiver<Arc<Topology>>,
 ) -> watch::Receiver<Option<Arc<PolicySet>>> {
     let (mut set, mut status) = (policy.applied(), policy.standing());
-    let (slot, receiver) = watch::channel(None);
+    // Stored policy applies from the first answer on, even if the task has not run yet.
+    let belongs = status.borrow().group.is_some();
+    let (slot, receiver) = watch::channel(belongs.then(|| set.borrow().clone()));
     tasks::spawn("policy loader", async move {
         loop {
             let belongs = status.borrow_and_update().group.is_some();

@@ -2,7 +2,9 @@ mod last_resort;
 mod live;
 mod ports;
 mod properties;
+mod routes;
 mod scale;
+mod stay_within;
 mod warmup;
 pub(super) mod world;
 

@@ -5,16 +5,16 @@
 use std::collections::HashSet;
 
 use parking_lot::Mutex;
+use portolan_core::catalog::call::{Leg, Part};
 use portolan_core::catalog::model::Served;
 use portolan_core::catalog::served::Query;
-use portolan_core::gateway::plan::{Action, Backend};
+use portolan_core::gateway::plan::{Action, Backend, Share};
 use portolan_topology::names::ClusterName;
 
-use super::ResourceCache;
+use super::{Latest, ResourceCache};
 use crate::resources::Kind;
 use crate::resources::build::Routes;
 use crate::resources::name::ResourceName;
-use crate::resources::target::only_host;
 
 /// A name that clients subscribe to, and why some or all of its calls have no endpoint.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,21 +37,22 @@ pub enum Cause {
     InvalidBackend,
 }
 
-/// The queries of the topics whose service or routes have a [`Cause`], whether or not it affects a subscriber.
+/// The legs of the topics whose service or routes have a [`Cause`], whether or not it affects a subscriber.
 #[derive(Default)]
-pub(super) struct Suspects(Mutex<HashSet<Query>>);
+pub(super) struct Suspects(Mutex<HashSet<Leg>>);
 
 impl Suspects {
-    pub(super) fn update(&self, query: &Query, served: &Served, routes: &Routes) {
-        if of_service(served).is_none() && of_routes(query, served, routes).is_empty() {
-            self.remove(query);
+    pub(super) fn update(&self, leg: &Leg, latest: &Latest) {
+        let routed = |static_clusters| of_routes(&leg.query, latest, static_clusters).is_empty();
+        if of_service(&latest.served).is_none() && routed(false) && routed(true) {
+            self.remove(leg);
         } else {
-            self.0.lock().insert(query.clone());
+            self.0.lock().insert(leg.clone());
         }
     }
 
-    pub(super) fn remove(&self, query: &Query) {
-        self.0.lock().remove(query);
+    pub(super) fn remove(&self, leg: &Leg) {
+        self.0.lock().remove(leg);
     }
 }
 
@@ -59,23 +60,28 @@ impl ResourceCache {
     /// The subscribed names whose calls have no endpoint now, in no order and possibly repeated.
     #[doc(hidden)]
     pub fn unserved(&self) -> Vec<Unserved> {
-        let (suspects, details) = (self.shared.suspects.0.lock().clone(), self.details());
+        let suspects = self.shared.suspects.0.lock().clone();
         let mut found = Vec::new();
-        for query in suspects {
-            let Some(topic) = self.shared.topics.lock().get(&query).cloned() else { continue };
+        for leg in suspects {
+            let Some(topic) = self.shared.topics.lock().get(&leg).cloned() else { continue };
             let state = topic.state.lock();
             let Some(source) = &state.source else { continue };
-            let backend = Backend { service: query.service.clone(), port: query.port.clone(), scope: query.scope };
-            let name = match &source.latest {
+            let (query, served) = (&leg.query, &source.latest.served);
+            let backend = backend_of(query);
+            let name = match served {
                 Served::Present(service) => name_of(&backend).canonical(service.port),
                 Served::Absent | Served::NotYet => name_of(&backend),
             };
             for (key, resource) in &state.resources {
-                let one = resource.parsed.host.as_ref().map(|host| only_host(&source.latest, host, &details));
+                let one = self.shared.only_pod(&resource.parsed, served);
                 // A Pod's name has no routes. While other Pods are ready, its restart is no outage of the service.
-                let own = of_service(&source.latest).filter(|_| one.is_none_or(|one| of_service(&one).is_some()));
+                let own = of_service(served).filter(|_| one.is_none_or(|one| of_service(&one).is_some()));
+                // The plan for a Pod in a named cluster does not show whether other clusters have ready ones.
+                let own = own.filter(|cause| leg.pod_cluster.is_none() || *cause == Cause::Absent);
                 let causes = match key.kind {
-                    Kind::Rds if resource.parsed.host.is_none() => of_routes(&query, &source.latest, &source.routes),
+                    Kind::Rds if resource.parsed.host.is_none() => {
+                        of_routes(query, &source.latest, key.static_clusters)
+                    }
                     Kind::Rds => Vec::from_iter(own),
                     Kind::Lds => Vec::from_iter(own.filter(|cause| *cause == Cause::Absent)),
                     Kind::Eds if resource.watchers.values().any(|it| it.watcher.calls(&backend)) => Vec::from_iter(own),
@@ -97,8 +103,8 @@ fn of_service(served: &Served) -> Option<Cause> {
     }
 }
 
-/// The causes for a client that follows `routes`. The service itself counts only if a rule leads to it.
-fn of_routes(query: &Query, served: &Served, routes: &Routes) -> Vec<Cause> {
+/// The causes for a client that follows the routes. The service itself counts only if a rule leads to it.
+fn of_routes(query: &Query, Latest { served, routes, resolved }: &Latest, static_clusters: bool) -> Vec<Cause> {
     let rules = match (served, routes) {
         (Served::Present(_), Routes::NotYet) => return Vec::new(),
         (Served::Present(service), Routes::These(routes)) => routes.of(service.port, query.scope),
@@ -106,17 +112,34 @@ fn of_routes(query: &Query, served: &Served, routes: &Routes) -> Vec<Cause> {
     };
     let Some(rules) = rules else { return Vec::from_iter(of_service(served)) };
     let mut causes = Vec::new();
-    for rule in rules {
+    for (rule, parts) in rules.into_iter().zip(resolved) {
         let Action::Forward(forward) = &rule.plan.action else { continue };
         if forward.shares.is_empty() {
             causes.extend(of_service(served));
+        } else if static_clusters {
+            causes.extend(forward.shares.iter().filter(|share| share.weight > 0).filter_map(of_share));
+        } else {
+            causes.extend(parts.iter().filter(|part| part.weight > 0).filter_map(of_part));
         }
-        causes.extend(forward.shares.iter().filter(|share| share.weight > 0).filter_map(|share| {
-            let Some(upstream) = &share.upstream else { return Some(Cause::InvalidBackend) };
-            share.idle.then(|| Cause::IdleBackend(name_of(&upstream.backend)))
-        }));
     }
     causes
+}
+
+fn of_part(part: &Part) -> Option<Cause> {
+    match (&part.leg, of_service(&part.served)?) {
+        (Some(leg), Cause::Idle) => Some(Cause::IdleBackend(name_of(&backend_of(&leg.query)))),
+        _ => Some(Cause::InvalidBackend),
+    }
+}
+
+/// For a client with static clusters, which calls a backend by its own name.
+fn of_share(share: &Share) -> Option<Cause> {
+    let Some(upstream) = &share.upstream else { return Some(Cause::InvalidBackend) };
+    share.idle.then(|| Cause::IdleBackend(name_of(&upstream.backend)))
+}
+
+fn backend_of(query: &Query) -> Backend {
+    Backend { service: query.service.clone(), port: query.port.clone(), scope: query.scope }
 }
 
 fn name_of(backend: &Backend) -> ResourceName {
