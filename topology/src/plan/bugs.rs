@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use super::Plan;
 use super::balance::Levels;
+use super::destinations::Destination;
 use super::history::Sight;
 use super::pace::{Decision, Step};
-use super::sites::Site;
 use super::speed::PART_OF_GAP;
 
 /// A seeded bug.
@@ -24,7 +24,7 @@ pub(super) enum Bug {
     IgnoresDrains,
     /// Endpoints that are warming up get their full share.
     OverlooksTheCold,
-    /// Sites may be a tenth hotter than they need to be.
+    /// Destinations may be a tenth hotter than they need to be.
     SettlesForLess,
     /// Levels are rounded up to a multiple of 25 points.
     RoundsLevels,
@@ -86,17 +86,17 @@ pub(super) trait Spoil {
     fn apply(&mut self, bug: Bug);
 }
 
-impl Spoil for Vec<Site<'_>> {
+impl Spoil for Vec<Destination<'_>> {
     fn apply(&mut self, bug: Bug) {
-        for site in self {
+        for destination in self {
             match bug {
-                Bug::CountsUnready => site.weight = f64::from(site.total),
-                Bug::PrefersTheSick if site.weight > 0.0 => {
-                    site.weight = 1.0 / site.weight;
-                    site.capacity = site.capacity.map(f64::recip);
+                Bug::CountsUnready => destination.weight = f64::from(destination.total),
+                Bug::PrefersTheSick if destination.weight > 0.0 => {
+                    destination.weight = 1.0 / destination.weight;
+                    destination.capacity = destination.capacity.map(f64::recip);
                 }
-                Bug::IgnoresDrains => site.drain = None,
-                Bug::OverlooksTheCold if site.weight > 0.0 => site.weight = f64::from(site.ready),
+                Bug::IgnoresDrains => destination.drain = None,
+                Bug::OverlooksTheCold if destination.weight > 0.0 => destination.weight = f64::from(destination.ready),
                 _ => {}
             }
         }

@@ -1,4 +1,4 @@
-//! Places the load of many sources on sites with limited room, nearest first.
+//! Places the load of many sources on destinations with limited room, nearest first.
 //!
 //! Competing sources are served at the same time and in proportion, never one after another. So the result is continuous
 //! in the input, and does not depend on names.
@@ -10,7 +10,7 @@ use super::tiers::{Rank, TierGroups, only};
 /// The fraction of a stream's demand that is rounding error.
 const UNPLACED: f64 = 1e-9;
 
-/// The fraction of a site's room, or of a stream's demand on one site, that is rounding error.
+/// The fraction of a destination's room, or of a stream's demand on one destination, that is rounding error.
 pub(super) const DUST: f64 = 1e-11;
 
 /// Load that has one list of destinations.
@@ -19,20 +19,20 @@ pub(super) struct Stream<'a> {
     pub(super) demand: f64,
     /// The destination tiers, nearest first.
     pub(super) tiers: Vec<Cow<'a, TierGroups>>,
-    /// How the sites of a group split its load. One with weight 0 is not used.
+    /// How the destinations of a group split its load. One with weight 0 is not used.
     pub(super) weights: &'a [f64],
 }
 
 impl Stream<'_> {
-    /// The sites that it may use.
-    pub(super) fn sites(&self) -> impl Iterator<Item = usize> + Clone {
-        self.tiers.iter().flat_map(|tier| tier.sites()).filter(|site| self.weights[*site] > 0.0)
+    /// The destinations that it may use.
+    pub(super) fn destinations(&self) -> impl Iterator<Item = usize> + Clone {
+        self.tiers.iter().flat_map(|tier| tier.destinations()).filter(|destination| self.weights[*destination] > 0.0)
     }
 
-    /// In all tiers but the first, keeps only the sites to `keep`, up to rank `farthest`.
+    /// In all tiers but the first, keeps only the destinations to `keep`, up to rank `farthest`.
     pub(super) fn restrict(&mut self, farthest: Rank, keep: impl Fn(usize) -> bool) {
         for tier in self.tiers.split_off(1).into_iter().take_while(|tier| tier.rank <= farthest) {
-            if tier.sites().all(&keep) {
+            if tier.destinations().all(&keep) {
                 self.tiers.push(tier);
             } else {
                 self.tiers.extend(only(&[tier.into_owned()], &keep).into_iter().map(Cow::Owned));
@@ -44,11 +44,11 @@ impl Stream<'_> {
 /// Where the streams' load is, in requests per second.
 pub(super) struct Flow<'a> {
     pub(super) streams: &'a [Stream<'a>],
-    /// By stream and site.
+    /// By stream and destination.
     pub(super) sent: Vec<Vec<f64>>,
     /// By stream: the load that is not placed yet.
     pub(super) left: Vec<f64>,
-    /// By site.
+    /// By destination.
     pub(super) load: Vec<f64>,
 }
 
@@ -61,14 +61,14 @@ pub(super) struct Offer<'a> {
 }
 
 impl Offer<'_> {
-    /// Adds to `offered` what each site would get if all had room.
+    /// Adds to `offered` what each destination would get if all had room.
     pub(super) fn add_to(&self, offered: &mut [f64]) {
-        self.tier.split(self.weights, |_| true, |site, fraction| offered[site] += self.load * fraction);
+        self.tier.split(self.weights, |_| true, |destination, fraction| offered[destination] += self.load * fraction);
     }
 }
 
 impl<'a> Flow<'a> {
-    /// A flow with no stream placed yet, on sites that already carry `load`.
+    /// A flow with no stream placed yet, on destinations that already carry `load`.
     pub(super) fn new(streams: &'a [Stream<'a>], load: Vec<f64>) -> Self {
         let left = streams.iter().map(|stream| stream.demand).collect();
         Self { streams, sent: vec![vec![0.0; load.len()]; streams.len()], left, load }
@@ -82,12 +82,12 @@ impl<'a> Flow<'a> {
         !(0..self.streams.len()).any(|stream| self.is_waiting(stream))
     }
 
-    /// Fills the sites up to `room`, rank by rank.
+    /// Fills the destinations up to `room`, rank by rank.
     pub(super) fn fill(&mut self, room: &[f64]) {
         self.fill_with(|_, _| room.to_vec());
     }
 
-    /// Like `fill`, but computes the room for each rank from that rank's offers and the sites' load so far.
+    /// Like `fill`, but computes the room for each rank from that rank's offers and the destinations' load so far.
     pub(super) fn fill_with(&mut self, mut room: impl FnMut(&[Offer<'_>], &[f64]) -> Vec<f64>) {
         let streams = self.streams;
         let mut waiting: Vec<_> = streams.iter().map(|stream| stream.tiers.iter().peekable()).enumerate().collect();
@@ -107,57 +107,68 @@ impl<'a> Flow<'a> {
                 }
             }
             let room = room(&offers, &self.load);
-            self.pour(&offers, (0..room.len()).map(|site| self.free(site, &room)).collect());
+            self.pour(&offers, (0..room.len()).map(|destination| self.free(destination, &room)).collect());
             waiting.retain(|(stream, _)| self.is_waiting(*stream));
         }
     }
 
-    /// What is left of a site's `room`.
-    pub(super) fn free(&self, site: usize, room: &[f64]) -> f64 {
-        if self.load[site] < room[site] * (1.0 - DUST) { room[site] - self.load[site] } else { 0.0 }
+    /// What is left of a destination's `room`.
+    pub(super) fn free(&self, destination: usize, room: &[f64]) -> f64 {
+        if self.load[destination] < room[destination] * (1.0 - DUST) {
+            room[destination] - self.load[destination]
+        } else {
+            0.0
+        }
     }
 
-    /// All offers flow at a constant rate from time 0 to 1. A full site's part goes to the rest of its tier.
+    /// All offers flow at a constant rate from time 0 to 1. A full destination's part goes to the rest of its tier.
     fn pour(&mut self, offers: &[Offer<'_>], mut free: Vec<f64>) {
-        /// An offer's flow to one site, as fractions of the offer.
+        /// An offer's flow to one destination, as fractions of the offer.
         #[derive(Clone, Default)]
         struct Edge {
             rate: f64,
             /// What has flowed by time t is `offset + rate × t`.
             offset: f64,
         }
-        let mut edges: Vec<_> = offers.iter().map(|offer| vec![Edge::default(); offer.tier.sites().count()]).collect();
+        let mut edges: Vec<_> =
+            offers.iter().map(|offer| vec![Edge::default(); offer.tier.destinations().count()]).collect();
         let mut offers_to = vec![Vec::new(); free.len()];
         for (index, offer) in offers.iter().enumerate() {
-            offer.tier.sites().filter(|site| free[*site] > 0.0).for_each(|site| offers_to[site].push(index));
+            offer
+                .tier
+                .destinations()
+                .filter(|destination| free[*destination] > 0.0)
+                .for_each(|destination| offers_to[destination].push(index));
         }
-        let mut open: Vec<usize> = (0..free.len()).filter(|site| !offers_to[*site].is_empty()).collect();
+        let mut open: Vec<usize> = (0..free.len()).filter(|destination| !offers_to[*destination].is_empty()).collect();
         let mut rates = vec![0.0; free.len()];
         let mut changed: Vec<usize> = (0..offers.len()).collect();
         let mut time = 0.0;
         loop {
             for index in changed.drain(..) {
                 let (offer, mut edges) = (&offers[index], edges[index].iter_mut());
-                let give = |site: usize, rate: f64| {
+                let give = |destination: usize, rate: f64| {
                     let Some(edge) = edges.next() else { return };
-                    rates[site] += (rate - edge.rate) * offer.load;
+                    rates[destination] += (rate - edge.rate) * offer.load;
                     *edge = Edge { rate, offset: edge.offset + (edge.rate - rate) * time };
                 };
-                offer.tier.split(offer.weights, |site| free[site] > 0.0, give);
+                offer.tier.split(offer.weights, |destination| free[destination] > 0.0, give);
             }
-            let fills_in = |site: &usize| if rates[*site] > 0.0 { free[*site] / rates[*site] } else { f64::INFINITY };
+            let fills_in = |destination: &usize| {
+                if rates[*destination] > 0.0 { free[*destination] / rates[*destination] } else { f64::INFINITY }
+            };
             let step = open.iter().map(fills_in).fold(f64::INFINITY, f64::min);
             if time + step >= 1.0 {
                 break;
             }
             time += step;
-            open.retain(|&site| {
-                let rest = free[site] - rates[site] * step;
-                free[site] = if rest > free[site] * DUST { rest } else { 0.0 };
-                if free[site] == 0.0 {
-                    changed.append(&mut offers_to[site]);
+            open.retain(|&destination| {
+                let rest = free[destination] - rates[destination] * step;
+                free[destination] = if rest > free[destination] * DUST { rest } else { 0.0 };
+                if free[destination] == 0.0 {
+                    changed.append(&mut offers_to[destination]);
                 }
-                free[site] > 0.0
+                free[destination] > 0.0
             });
             changed.sort_unstable();
             changed.dedup();
@@ -165,17 +176,17 @@ impl<'a> Flow<'a> {
         for (offer, edges) in offers.iter().zip(&edges) {
             for &stream in &offer.streams {
                 let offered = self.left[stream];
-                for (site, edge) in offer.tier.sites().zip(edges) {
-                    self.send(stream, site, offered * (edge.offset + edge.rate).max(0.0));
+                for (destination, edge) in offer.tier.destinations().zip(edges) {
+                    self.send(stream, destination, offered * (edge.offset + edge.rate).max(0.0));
                 }
             }
         }
     }
 
-    /// Places `load` of a stream on a site, or takes it off if it is negative.
-    pub(super) fn send(&mut self, stream: usize, site: usize, load: f64) {
-        self.sent[stream][site] += load;
+    /// Places `load` of a stream on a destination, or takes it off if it is negative.
+    pub(super) fn send(&mut self, stream: usize, destination: usize, load: f64) {
+        self.sent[stream][destination] += load;
         self.left[stream] -= load;
-        self.load[site] += load;
+        self.load[destination] += load;
     }
 }

@@ -4,10 +4,10 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use super::capacity::Capacities;
+use super::destinations::World;
 use super::flow::{Flow, Stream};
 use super::readiness::by_readiness;
 use super::reroute::reroute;
-use super::sites::World;
 use super::source::{Rule, Source, reach, spilling};
 use super::target::NO_SHARE;
 use super::tiers::{Rank, TierGroups, only};
@@ -38,11 +38,11 @@ pub(super) fn limits_of<'a>(
 struct Capped<'a> {
     source: &'a Source,
     shares: &'a mut [f64],
-    /// By site: what was above its cap at the start. Load that can go nowhere returns there.
+    /// By destination: what was above its cap at the start. Load that can go nowhere returns there.
     excess: Vec<f64>,
     /// The nearest rank with such an excess.
     from: Rank,
-    /// By site: whether it is at its cap.
+    /// By destination: whether it is at its cap.
     closed: Vec<bool>,
     /// The share that has no destination.
     displaced: f64,
@@ -55,38 +55,39 @@ impl<'a> Capped<'a> {
         let mut capped = Self { source, shares, excess: Vec::new(), from: 0, closed, displaced: 0.0 };
         capped.cut();
         capped.excess = before.iter().zip(&*capped.shares).map(|(before, after)| before - after).collect();
-        let cut = source.tiers().iter().find(|tier| tier.sites().any(|site| capped.excess[site] > 0.0));
+        let cut =
+            source.tiers().iter().find(|tier| tier.destinations().any(|destination| capped.excess[destination] > 0.0));
         Self { from: cut.map_or(0, |tier| tier.rank), ..capped }
     }
 
     /// Moves the shares above the caps to `displaced`. Returns whether there were any.
     fn cut(&mut self) -> bool {
         let mut units: BTreeMap<usize, (f64, Vec<usize>)> = BTreeMap::new();
-        for (site, cap) in self.source.caps() {
-            if let Some(seen) = &self.source.failover_order.seen[site] {
-                units.entry(seen.unit).or_insert((cap, Vec::new())).1.push(site);
+        for (destination, cap) in self.source.caps() {
+            if let Some(seen) = &self.source.failover_order.seen[destination] {
+                units.entry(seen.unit).or_insert((cap, Vec::new())).1.push(destination);
             }
         }
         let before = self.displaced;
-        for (cap, sites) in units.into_values() {
-            let share: f64 = sites.iter().map(|site| self.shares[*site]).sum();
-            sites.iter().for_each(|site| self.closed[*site] |= share >= cap - NOTHING);
+        for (cap, destinations) in units.into_values() {
+            let share: f64 = destinations.iter().map(|destination| self.shares[*destination]).sum();
+            destinations.iter().for_each(|destination| self.closed[*destination] |= share >= cap - NOTHING);
             if share > cap + NOTHING {
-                sites.iter().for_each(|site| self.shares[*site] *= cap / share);
+                destinations.iter().for_each(|destination| self.shares[*destination] *= cap / share);
                 self.displaced += share - cap;
             }
         }
         self.displaced > before
     }
 
-    /// The sites that may take the displaced load.
+    /// The destinations that may take the displaced load.
     fn receivers(&self, world: &World<'_>) -> Vec<TierGroups> {
         let tiers = self.source.tiers();
         let within = tiers.partition_point(|tier| tier.rank <= reach(self.from));
-        only(&tiers[..within], |site| {
-            !self.closed[site]
-                && world.sites[site].drain.is_none()
-                && self.source.limit(site) != Some(Limit::Unreachable)
+        only(&tiers[..within], |destination| {
+            !self.closed[destination]
+                && world.destinations[destination].drain.is_none()
+                && self.source.limit(destination) != Some(Limit::Unreachable)
         })
     }
 
@@ -95,13 +96,13 @@ impl<'a> Capped<'a> {
     }
 }
 
-/// Applies the caps of `sources` to their shares. `load` is what all sources send to each site with those shares.
-/// Returns whether any load moved.
+/// Applies the caps of `sources` to their shares. `load` is what all sources send to each destination with those
+/// shares. Returns whether any load moved.
 pub(super) fn enforce<'a>(
     world: &World<'_>,
     capacities: &Capacities,
     sources: impl Iterator<Item = (&'a Source, &'a mut [f64])>,
-    // Displaced load still counts at its original site, because it may have to return.
+    // Displaced load still counts at its original destination, because it may have to return.
     mut load: Vec<f64>,
 ) -> bool {
     let mut sources: Vec<_> = sources.map(|(source, shares)| Capped::new(source, shares)).collect();
@@ -109,8 +110,10 @@ pub(super) fn enforce<'a>(
     let supply = capacities.supply(true);
     let by_capacity = if capacities.known { &supply.capacity } else { &supply.weight };
     let room = |utilization: f64, binds: &dyn Fn(usize) -> bool| -> Vec<f64> {
-        let room = |site: usize| if binds(site) { capacities.usable[site] * utilization } else { f64::INFINITY };
-        (0..world.sites.len()).map(room).collect()
+        let room = |destination: usize| {
+            if binds(destination) { capacities.usable[destination] * utilization } else { f64::INFINITY }
+        };
+        (0..world.destinations.len()).map(room).collect()
     };
     // A receiver that ends up above its own cap is closed, so each round but the last closes one.
     let mut moving = !sources.is_empty();
@@ -130,9 +133,11 @@ pub(super) fn enforce<'a>(
         let streams = streams.collect();
         place(&mut sources, streams, &room(world.target, &|_| capacities.known), &mut load);
         // Then evenly up to saturation, and beyond it where the capacity is only an estimate.
-        for room in [room(1.0, &|_| capacities.known), room(1.0, &|site| capacities.is_configured(site))] {
+        for room in [room(1.0, &|_| capacities.known), room(1.0, &|destination| capacities.is_configured(destination))]
+        {
             let streams = sources.iter().zip(&receivers).map(|(capped, tiers)| {
-                let tiers = vec![Cow::Owned(TierGroups::flat(tiers.iter().flat_map(TierGroups::sites).collect()))];
+                let tiers =
+                    vec![Cow::Owned(TierGroups::flat(tiers.iter().flat_map(TierGroups::destinations).collect()))];
                 vec![Stream { demand: capped.displaced_rate(), tiers, weights: by_capacity }]
             });
             let streams = streams.collect();

@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::sites::fraction;
+use super::destinations::fraction;
 use super::solution::{Pressure, Solution};
 use super::target::NO_SHARE;
 use crate::feedback::CapacitySource;
@@ -80,7 +80,7 @@ impl Solution<'_> {
     #[must_use]
     pub fn loads(&self) -> Vec<Load> {
         let solved = self.solved();
-        let loads = self.world.sites.iter().enumerate().map(|(at, site)| {
+        let loads = self.world.destinations.iter().enumerate().map(|(at, destination)| {
             let mut sources: BTreeMap<&Locality, f64> = BTreeMap::new();
             for (source, allocation) in solved.sources.iter().zip(&solved.allocations) {
                 if let Some(demand) = source.demand.filter(|demand| *demand > 0.0 && allocation.shares[at] > NO_SHARE) {
@@ -90,17 +90,18 @@ impl Solution<'_> {
             let requests_per_second = sources.values().fold(0.0, |sum, rps| sum + rps);
             let inflow = |(source, rps): (&Locality, f64)| Inflow { source: source.clone(), requests_per_second: rps };
             let (capacity, capacity_source) = self.capacities.figures[at].unzip();
-            let short = fraction(self.world.policy, f64::from(site.ready), f64::from(site.not_terminating)) < 1.0;
+            let short =
+                fraction(self.world.policy, f64::from(destination.ready), f64::from(destination.not_terminating)) < 1.0;
             let constraints = [
-                (site.weight == 0.0, Constraint::Unavailable),
-                (site.drain.is_some(), Constraint::Drain),
+                (destination.weight == 0.0, Constraint::Unavailable),
+                (destination.drain.is_some(), Constraint::Drain),
                 (solved.pressure.get(at) == Some(&Pressure::Overload), Constraint::Overload),
                 (solved.pressure.get(at) == Some(&Pressure::Full), Constraint::TargetUtilization),
                 (solved.sources.iter().any(|source| source.limit(at).is_some()), Constraint::PathLimit),
                 (short && !self.capacities.is_configured(at), Constraint::Readiness),
             ];
             Load {
-                locality: site.locality.clone(),
+                locality: destination.locality.clone(),
                 requests_per_second,
                 sources: sources.into_iter().map(inflow).collect(),
                 capacity,

@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use super::blend::{Part, blend};
 use super::compose::compose;
+use super::destinations::drain_at;
 use super::history::{History, Sight};
 use super::hold_down::{Candidate, Release, release};
 use super::limits::limits_of;
-use super::sites::drain_at;
 use super::speed::{
     BETWEEN_MOVES, Change, DEAD_BAND, PART_OF_GAP, Return, SAME, Surge, is_return, relieves_full, relieves_overload,
 };

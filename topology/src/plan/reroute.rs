@@ -1,7 +1,8 @@
 //! Completes a flow to a maximum flow: load that found no room displaces load that has somewhere else to go.
 //!
 //! All waiting load moves at a constant rate from time 0 to 1, along all the shortest paths to free room. The paths change
-//! whenever a site fills up or has nothing more to displace. Moving one path at a time would make the result jump.
+//! whenever a destination fills up or has nothing more to displace. Moving one path at a time would make the result
+//! jump.
 
 use std::cmp::Reverse;
 
@@ -11,8 +12,8 @@ use super::tiers::Rank;
 /// Paths only get longer, so they change a finite number of times. This bound guards against rounding.
 const MAX_CHANGES: usize = 10_000;
 
-/// Places what is left of `flow` within `room`. If some of it does not fit, returns for each site whether it is full of
-/// load that cannot move.
+/// Places what is left of `flow` within `room`. If some of it does not fit, returns for each destination whether it is
+/// full of load that cannot move.
 pub(super) fn reroute(flow: &mut Flow<'_>, room: &[f64]) -> Option<Vec<bool>> {
     if flow.is_complete() {
         return None;
@@ -24,9 +25,9 @@ pub(super) fn reroute(flow: &mut Flow<'_>, room: &[f64]) -> Option<Vec<bool>> {
     let mut time_left = 1.0;
     for _ in 0..MAX_CHANGES {
         let step = graph.moves(flow, room, waiting.clone(), &mut moves).min(time_left);
-        for Move { stream, site, rank, rate } in moves.drain(..) {
-            flow.send(stream, site, (rate * step).max(-flow.sent[stream][site]));
-            graph.update(flow, stream, site, rank);
+        for Move { stream, destination, rank, rate } in moves.drain(..) {
+            flow.send(stream, destination, (rate * step).max(-flow.sent[stream][destination]));
+            graph.update(flow, stream, destination, rank);
         }
         time_left -= step;
         if time_left <= 0.0 {
@@ -36,31 +37,31 @@ pub(super) fn reroute(flow: &mut Flow<'_>, room: &[f64]) -> Option<Vec<bool>> {
     (!flow.is_complete()).then(|| graph.depths(flow, room).0.iter().map(Option::is_none).collect())
 }
 
-/// A stream's load arriving at a site, or leaving it if the rate is negative.
+/// A stream's load arriving at a destination, or leaving it if the rate is negative.
 struct Move {
     stream: usize,
-    site: usize,
+    destination: usize,
     rank: Rank,
     rate: f64,
 }
 
-/// A set of sites.
+/// A set of destinations.
 #[derive(Clone)]
-struct Sites(Vec<u64>);
+struct DestinationSet(Vec<u64>);
 
-impl Sites {
+impl DestinationSet {
     fn new(count: usize, members: impl Iterator<Item = usize>) -> Self {
-        let mut sites = Self(vec![0; count.div_ceil(64)]);
-        members.for_each(|site| sites.0[site / 64] |= 1 << (site % 64));
-        sites
+        let mut destinations = Self(vec![0; count.div_ceil(64)]);
+        members.for_each(|destination| destinations.0[destination / 64] |= 1 << (destination % 64));
+        destinations
     }
 
-    fn contains(&self, site: usize) -> bool {
-        self.0[site / 64] & (1 << (site % 64)) != 0
+    fn contains(&self, destination: usize) -> bool {
+        self.0[destination / 64] & (1 << (destination % 64)) != 0
     }
 
-    fn toggle(&mut self, site: usize) {
-        self.0[site / 64] ^= 1 << (site % 64);
+    fn toggle(&mut self, destination: usize) {
+        self.0[destination / 64] ^= 1 << (destination % 64);
     }
 
     fn intersects(&self, other: &Self) -> bool {
@@ -74,44 +75,50 @@ impl Sites {
 
 /// The ways in which load can move.
 struct Graph {
-    /// By stream: the sites that it may use, and those that it does.
-    usable: Vec<Sites>,
-    used: Vec<Sites>,
-    /// By site: the streams that use it, from the farthest to the nearest.
+    /// By stream: the destinations that it may use, and those that it does.
+    usable: Vec<DestinationSet>,
+    used: Vec<DestinationSet>,
+    /// By destination: the streams that use it, from the farthest to the nearest.
     users: Vec<Vec<(Reverse<Rank>, usize)>>,
 }
 
 impl Graph {
     fn new(flow: &Flow<'_>) -> Self {
         let count = flow.load.len();
-        let usable = flow.streams.iter().map(|stream| Sites::new(count, stream.sites())).collect();
-        let used = vec![Sites::new(count, std::iter::empty()); flow.streams.len()];
+        let usable = flow.streams.iter().map(|stream| DestinationSet::new(count, stream.destinations())).collect();
+        let used = vec![DestinationSet::new(count, std::iter::empty()); flow.streams.len()];
         let mut graph = Self { usable, used, users: vec![Vec::new(); count] };
         for (index, stream) in flow.streams.iter().enumerate() {
             for tier in &stream.tiers {
-                tier.sites().for_each(|site| graph.update(flow, index, site, tier.rank));
+                tier.destinations().for_each(|destination| graph.update(flow, index, destination, tier.rank));
             }
         }
         graph
     }
 
-    /// Records whether a stream uses a site that it has at `rank`.
-    fn update(&mut self, flow: &Flow<'_>, stream: usize, site: usize, rank: Rank) {
-        if (flow.sent[stream][site] > flow.streams[stream].demand * DUST) != self.used[stream].contains(site) {
-            self.used[stream].toggle(site);
-            match self.users[site].binary_search(&(Reverse(rank), stream)) {
-                Ok(at) => _ = self.users[site].remove(at),
-                Err(at) => self.users[site].insert(at, (Reverse(rank), stream)),
+    /// Records whether a stream uses a destination that it has at `rank`.
+    fn update(&mut self, flow: &Flow<'_>, stream: usize, destination: usize, rank: Rank) {
+        if (flow.sent[stream][destination] > flow.streams[stream].demand * DUST)
+            != self.used[stream].contains(destination)
+        {
+            self.used[stream].toggle(destination);
+            match self.users[destination].binary_search(&(Reverse(rank), stream)) {
+                Ok(at) => _ = self.users[destination].remove(at),
+                Err(at) => self.users[destination].insert(at, (Reverse(rank), stream)),
             }
         }
     }
 
-    /// By site and by stream: how many streams must be displaced for its load to reach free room, if it can.
+    /// By destination and by stream: how many streams must be displaced for its load to reach free room, if it can.
     fn depths(&self, flow: &Flow<'_>, room: &[f64]) -> (Vec<Option<usize>>, Vec<Option<usize>>) {
-        let mut reached = Sites::new(room.len(), (0..room.len()).filter(|site| flow.free(*site, room) > 0.0));
-        let (mut sites, mut streams) = (vec![None; room.len()], vec![None; self.usable.len()]);
+        let mut reached =
+            DestinationSet::new(room.len(), (0..room.len()).filter(|destination| flow.free(*destination, room) > 0.0));
+        let (mut destinations, mut streams) = (vec![None; room.len()], vec![None; self.usable.len()]);
         for depth in 0.. {
-            let new = sites.iter_mut().enumerate().filter(|(site, known)| known.is_none() && reached.contains(*site));
+            let new = destinations
+                .iter_mut()
+                .enumerate()
+                .filter(|(destination, known)| known.is_none() && reached.contains(*destination));
             if new.map(|(_, known)| *known = Some(depth)).count() == 0 {
                 break;
             }
@@ -123,44 +130,45 @@ impl Graph {
                 }
             }
         }
-        (sites, streams)
+        (destinations, streams)
     }
 
     /// Adds the moves that place the streams' load at `rates`. Returns how long the moves can continue.
     fn moves(&self, flow: &Flow<'_>, room: &[f64], mut rates: Vec<f64>, moves: &mut Vec<Move>) -> f64 {
-        let (sites, streams) = self.depths(flow, room);
+        let (destinations, streams) = self.depths(flow, room);
         let mut arriving = vec![0.0; room.len()];
         let mut lasts = f64::INFINITY;
         for depth in (0..=streams.iter().flatten().copied().max().unwrap_or(0)).rev() {
-            let open = |site: usize| sites[site] == Some(depth);
+            let open = |destination: usize| destinations[destination] == Some(depth);
             for (index, stream) in flow.streams.iter().enumerate() {
                 if rates[index] == 0.0 || streams[index] != Some(depth) {
                     continue;
                 }
-                let takes = |site: usize| open(site) && stream.weights[site] > 0.0;
-                let Some(tier) = stream.tiers.iter().find(|tier| tier.sites().any(takes)) else { continue };
-                tier.split(stream.weights, open, |site, fraction| {
+                let takes = |destination: usize| open(destination) && stream.weights[destination] > 0.0;
+                let Some(tier) = stream.tiers.iter().find(|tier| tier.destinations().any(takes)) else { continue };
+                tier.split(stream.weights, open, |destination, fraction| {
                     if fraction > 0.0 {
-                        arriving[site] += rates[index] * fraction;
-                        moves.push(Move { stream: index, site, rank: tier.rank, rate: rates[index] * fraction });
+                        arriving[destination] += rates[index] * fraction;
+                        moves.push(Move { stream: index, destination, rank: tier.rank, rate: rates[index] * fraction });
                     }
                 });
             }
-            for site in (0..room.len()).filter(|site| open(*site) && arriving[*site] > 0.0) {
+            for destination in (0..room.len()).filter(|destination| open(*destination) && arriving[*destination] > 0.0)
+            {
                 if depth == 0 {
-                    lasts = lasts.min(flow.free(site, room) / arriving[site]);
+                    lasts = lasts.min(flow.free(destination, room) / arriving[destination]);
                     continue;
                 }
-                // The streams for which this site is farthest are displaced first.
-                let yielding = self.users[site].iter().filter(|(_, stream)| streams[*stream] == Some(depth - 1));
+                // The streams for which this destination is farthest are displaced first.
+                let yielding = self.users[destination].iter().filter(|(_, stream)| streams[*stream] == Some(depth - 1));
                 let Some((farthest, _)) = yielding.clone().next() else { continue };
                 let yielding = yielding.take_while(|(rank, _)| rank == farthest).map(|(_, stream)| *stream);
-                let present: f64 = yielding.clone().map(|stream| flow.sent[stream][site]).sum();
-                lasts = lasts.min(present / arriving[site]);
+                let present: f64 = yielding.clone().map(|stream| flow.sent[stream][destination]).sum();
+                lasts = lasts.min(present / arriving[destination]);
                 for stream in yielding {
-                    let rate = arriving[site] * flow.sent[stream][site] / present;
+                    let rate = arriving[destination] * flow.sent[stream][destination] / present;
                     rates[stream] += rate;
-                    moves.push(Move { stream, site, rank: farthest.0, rate: -rate });
+                    moves.push(Move { stream, destination, rank: farthest.0, rate: -rate });
                 }
             }
         }

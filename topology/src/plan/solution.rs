@@ -7,9 +7,9 @@ use std::sync::OnceLock;
 use super::Plan;
 use super::balance::{Levels, balance};
 use super::capacity::Capacities;
+use super::destinations::World;
 use super::limits::enforce;
 use super::readiness::Allocation;
-use super::sites::World;
 use super::source::{Source, reach};
 use super::target::{NO_SHARE, Planner};
 use super::tiers::Layout;
@@ -23,8 +23,9 @@ use crate::view::{Liveness, ServiceView};
 /// Utilizations that differ by less than this are equal.
 const SAME: f64 = 1e-6;
 
-/// Load from a degraded path may fill a site to its configured capacity. Other sources then move away down to the target
-/// utilization, which makes room for more. At the default target this many rounds clear a site of them.
+/// Load from a degraded path may fill a destination to its configured capacity. Other sources then move away down to
+/// the target utilization, which makes room for more. At the default target this many rounds clear a destination of
+/// them.
 const ROUNDS: usize = 5;
 
 /// The target plan for `client`'s traffic to the service. The same input gives the same plan on every control plane.
@@ -63,13 +64,13 @@ pub(super) struct Solved {
     pub(super) sources: Vec<Source>,
     /// By source.
     pub(super) allocations: Vec<Allocation>,
-    /// By site: requests per second.
+    /// By destination: requests per second.
     pub(super) load: Vec<f64>,
-    /// By site; empty if no capacity is known.
+    /// By destination; empty if no capacity is known.
     pub(super) pressure: Vec<Pressure>,
 }
 
-/// How a site's planned utilization compares with the target.
+/// How a destination's planned utilization compares with the target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Pressure {
     /// It is below the target.
@@ -123,7 +124,7 @@ impl<'a> Solution<'a> {
         let source = Source::new(&self.world, &self.layout, self.feedback, client, None, false);
         let mut allocation = source.by_readiness(&self.world, &self.capacities);
         if source.has_caps() {
-            let load = solved.map_or_else(|| vec![0.0; self.world.sites.len()], |solved| solved.load.clone());
+            let load = solved.map_or_else(|| vec![0.0; self.world.destinations.len()], |solved| solved.load.clone());
             enforce(&self.world, &self.capacities, [(&source, &mut allocation.shares[..])].into_iter(), load);
         }
         Planner::new(self, solved, &source, &allocation).plan()
@@ -143,7 +144,7 @@ impl<'a> Solution<'a> {
             let (allocations, Levels(levels)) = solve(&self.world, &self.capacities, &sources, freedom);
             let load = load(&self.world, sources.iter().zip(&allocations));
             let (target, usable) = (self.world.target, &self.capacities.usable);
-            let pressure = |(site, level): (usize, f64)| match load[site] / usable[site] {
+            let pressure = |(destination, level): (usize, f64)| match load[destination] / usable[destination] {
                 utilization if utilization > target + SAME && level > target + SAME => Pressure::Overload,
                 utilization if utilization > target - SAME => Pressure::Full,
                 _ => Pressure::Spare,
@@ -171,7 +172,7 @@ enum Freedom<'a> {
     /// Wherever its rule allows.
     Free,
     /// It has this allocation, and makes room for load from other sources' degraded paths. Their errors must not send
-    /// its calls to a distant region or to the sites marked here, so it uses those only if it already does.
+    /// its calls to a distant region or to the destinations marked here, so it uses those only if it already does.
     Yielding(Allocation, &'a [bool]),
     /// Not at all: the others work around it.
     Pinned(Allocation),
@@ -186,8 +187,8 @@ fn solve(
 ) -> (Vec<Allocation>, Levels) {
     let pinned: Vec<_> = freedom.iter().map(|freedom| matches!(freedom, Freedom::Pinned(_))).collect();
     let capped: Vec<_> = sources.iter().zip(&pinned).map(|(source, pinned)| !pinned && source.has_caps()).collect();
-    let mut degraded = vec![false; world.sites.len()];
-    sources.iter().flat_map(Source::caps).for_each(|(site, _)| degraded[site] = true);
+    let mut degraded = vec![false; world.destinations.len()];
+    sources.iter().flat_map(Source::caps).for_each(|(destination, _)| degraded[destination] = true);
     let (mut allocations, mut levels) = by_capacity(world, capacities, sources, freedom);
     for _ in 0..ROUNDS {
         let load = load(world, sources.iter().zip(&allocations));
@@ -217,12 +218,13 @@ fn by_capacity(
             Freedom::Pinned(allocation) => (allocation, Vec::new()),
             Freedom::Free => source.streams(world, capacities),
             Freedom::Yielding(before, degraded) => {
-                let uses = |site: usize| before.shares[site] > NO_SHARE;
-                let farthest = source.tiers().iter().rfind(|tier| tier.sites().any(uses)).map_or(0, |tier| tier.rank);
+                let uses = |destination: usize| before.shares[destination] > NO_SHARE;
+                let farthest =
+                    source.tiers().iter().rfind(|tier| tier.destinations().any(uses)).map_or(0, |tier| tier.rank);
                 let (allocation, mut streams) = source.streams(world, capacities);
-                streams
-                    .iter_mut()
-                    .for_each(|stream| stream.restrict(reach(farthest), |site| uses(site) || !degraded[site]));
+                streams.iter_mut().for_each(|stream| {
+                    stream.restrict(reach(farthest), |destination| uses(destination) || !degraded[destination])
+                });
                 (allocation, streams)
             }
         };
@@ -242,9 +244,9 @@ fn by_capacity(
     (allocations, levels)
 }
 
-/// Requests per second by site.
+/// Requests per second by destination.
 fn load<'a>(world: &World<'_>, sources: impl Iterator<Item = (&'a Source, &'a Allocation)>) -> Vec<f64> {
-    let mut load = vec![0.0; world.sites.len()];
+    let mut load = vec![0.0; world.destinations.len()];
     for (source, allocation) in sources {
         let demand = source.demand.unwrap_or_default();
         load.iter_mut().zip(&allocation.shares).for_each(|(load, share)| *load += share * demand);

@@ -3,10 +3,10 @@
 use std::borrow::Cow;
 
 use super::capacity::Capacities;
+use super::destinations::{MOST, World};
 use super::flow::Stream;
 use super::limits::limits_of;
 use super::readiness::{Allocation, by_readiness};
-use super::sites::{MOST, World};
 use super::tiers::{FAILOVER, FailoverOrder, Group, Layout, Rank, TierGroups, only};
 use crate::feedback::{CapacitySource, Feedback, Limit};
 use crate::names::Locality;
@@ -22,9 +22,9 @@ pub(super) struct Source {
     /// Whether these are calls to the cluster-local name, which the solver does not move.
     pub(super) cluster_local: bool,
     pub(super) failover_order: FailoverOrder,
-    /// The path limits by site; empty if there are none.
+    /// The path limits by destination; empty if there are none.
     limits: Vec<Option<Limit>>,
-    /// The tiers without the unreachable sites, if there are such sites and another site is ready.
+    /// The tiers without the unreachable destinations, if there are such destinations and another destination is ready.
     reachable: Option<Vec<TierGroups>>,
     /// Whether it obeys drains. It ignores them if they would leave it no destination.
     pub(super) drains: bool,
@@ -52,25 +52,34 @@ impl Source {
     ) -> Self {
         let mut failover_order = layout.failover_order(world, locality, cluster_local);
         if cluster_local {
-            failover_order.tiers =
-                only(&failover_order.tiers, |site| world.sites[site].locality.cluster == locality.cluster);
+            failover_order.tiers = only(&failover_order.tiers, |destination| {
+                world.destinations[destination].locality.cluster == locality.cluster
+            });
         }
         let mut limits = Vec::new();
-        for (destination, limit) in limits_of(feedback, world.policy, locality) {
-            limits.resize(world.sites.len(), None);
-            let named = layout.units.partition_point(|unit| unit.locality < *destination)..layout.units.len();
-            for unit in named.take_while(|unit| layout.units[*unit].locality == *destination) {
-                let used = |site: &&usize| failover_order.seen[**site].as_ref().is_some_and(|seen| seen.unit == unit);
-                layout.units[unit].sites.iter().filter(used).for_each(|site| limits[*site] = Some(limit));
+        for (limited, limit) in limits_of(feedback, world.policy, locality) {
+            limits.resize(world.destinations.len(), None);
+            let named = layout.units.partition_point(|unit| unit.locality < *limited)..layout.units.len();
+            for unit in named.take_while(|unit| layout.units[*unit].locality == *limited) {
+                let used = |destination: &&usize| {
+                    failover_order.seen[**destination].as_ref().is_some_and(|seen| seen.unit == unit)
+                };
+                layout.units[unit]
+                    .destinations
+                    .iter()
+                    .filter(used)
+                    .for_each(|destination| limits[*destination] = Some(limit));
             }
         }
-        let is_ready = |site: usize| world.sites[site].weight > 0.0;
+        let is_ready = |destination: usize| world.destinations[destination].weight > 0.0;
         let reachable = limits
             .contains(&Some(Limit::Unreachable))
-            .then(|| only(&failover_order.tiers, |site| limits[site] != Some(Limit::Unreachable)))
-            .filter(|tiers| tiers.iter().flat_map(TierGroups::sites).any(is_ready));
-        let sites = || reachable.as_ref().unwrap_or(&failover_order.tiers).iter().flat_map(TierGroups::sites);
-        let drains = sites().any(|site| is_ready(site) && world.sites[site].undrained() > 0.0);
+            .then(|| only(&failover_order.tiers, |destination| limits[destination] != Some(Limit::Unreachable)))
+            .filter(|tiers| tiers.iter().flat_map(TierGroups::destinations).any(is_ready));
+        let destinations =
+            || reachable.as_ref().unwrap_or(&failover_order.tiers).iter().flat_map(TierGroups::destinations);
+        let drains = destinations()
+            .any(|destination| is_ready(destination) && world.destinations[destination].undrained() > 0.0);
         let demand = demand.filter(|demand| *demand >= 0.0).map(|demand| demand.min(MOST));
         Self { locality: locality.clone(), demand, cluster_local, failover_order, limits, reachable, drains }
     }
@@ -80,18 +89,18 @@ impl Source {
         self.reachable.as_ref().unwrap_or(&self.failover_order.tiers)
     }
 
-    pub(super) fn limit(&self, site: usize) -> Option<Limit> {
-        *self.limits.get(site)?
+    pub(super) fn limit(&self, destination: usize) -> Option<Limit> {
+        *self.limits.get(destination)?
     }
 
     pub(super) fn has_limits(&self) -> bool {
         !self.limits.is_empty()
     }
 
-    /// The sites on its degraded paths, each with the cap on its unit's share.
+    /// The destinations on its degraded paths, each with the cap on its unit's share.
     pub(super) fn caps(&self) -> impl Iterator<Item = (usize, f64)> {
-        self.limits.iter().enumerate().filter_map(|(site, limit)| match limit {
-            Some(Limit::Degraded { share }) => Some((site, *share)),
+        self.limits.iter().enumerate().filter_map(|(destination, limit)| match limit {
+            Some(Limit::Degraded { share }) => Some((destination, *share)),
             _ => None,
         })
     }
@@ -107,12 +116,12 @@ impl Source {
 
     pub(super) fn rule(&self, world: &World<'_>, capacities: &Capacities) -> Rule {
         let weights = &capacities.supply(self.drains).weight;
-        let ready = |site: &usize| weights[*site] > 0.0;
-        let nearest = self.tiers().iter().find(|tier| tier.sites().any(|site| ready(&site)));
+        let ready = |destination: &usize| weights[*destination] > 0.0;
+        let nearest = self.tiers().iter().find(|tier| tier.destinations().any(|destination| ready(&destination)));
         let Some(nearest) = nearest.filter(|_| capacities.known && self.demand.is_some() && !self.cluster_local) else {
             return Rule::Readiness;
         };
-        if nearest.sites().filter(ready).all(|site| capacities.is_configured(site)) {
+        if nearest.destinations().filter(ready).all(|destination| capacities.is_configured(destination)) {
             Rule::Configuration
         } else if world.policy.locality.cluster_weights.is_some() {
             Rule::Readiness
@@ -121,13 +130,13 @@ impl Source {
         }
     }
 
-    /// Whether a site in its region has only a capacity inferred from one learned elsewhere. A single overload, which
-    /// may have been misread, is then no reason to leave the region.
+    /// Whether a destination in its region has only a capacity inferred from one learned elsewhere. A single overload,
+    /// which may have been misread, is then no reason to leave the region.
     fn has_untried_room(&self, capacities: &Capacities) -> bool {
         let weights = &capacities.supply(self.drains).weight;
-        let at_home = self.tiers().iter().take_while(|tier| tier.rank < FAILOVER).flat_map(TierGroups::sites);
-        let figures = at_home.filter(|site| weights[*site] > 0.0 && self.limit(*site).is_none());
-        let sources = figures.filter_map(|site| Some(capacities.figures[site]?.1));
+        let at_home = self.tiers().iter().take_while(|tier| tier.rank < FAILOVER).flat_map(TierGroups::destinations);
+        let figures = at_home.filter(|destination| weights[*destination] > 0.0 && self.limit(*destination).is_none());
+        let sources = figures.filter_map(|destination| Some(capacities.figures[destination]?.1));
         sources.clone().any(|it| it == CapacitySource::Inferred)
             && sources.clone().all(|it| it != CapacitySource::Reported)
             && capacities.figures.iter().flatten().all(|(_, it)| *it != CapacitySource::Configured)
@@ -144,7 +153,7 @@ impl Source {
         capacities: &'a Capacities,
     ) -> (Allocation, Vec<Stream<'a>>) {
         let supply = capacities.supply(self.drains);
-        let nothing = |overload| Allocation { shares: vec![0.0; world.sites.len()], overload };
+        let nothing = |overload| Allocation { shares: vec![0.0; world.destinations.len()], overload };
         match self.rule(world, capacities) {
             Rule::Readiness => (self.by_readiness(world, capacities), Vec::new()),
             Rule::Estimates => {
@@ -157,11 +166,17 @@ impl Source {
                 (nothing(overload), streams)
             }
             Rule::Configuration => {
-                let ready = self.tiers().iter().skip_while(|tier| tier.sites().all(|site| supply.weight[site] == 0.0));
+                let ready = self
+                    .tiers()
+                    .iter()
+                    .skip_while(|tier| tier.destinations().all(|destination| supply.weight[destination] == 0.0));
                 let mut tiers: Vec<_> = ready.map(Cow::Borrowed).collect();
                 // It may go anywhere, unless an estimate could be what sends it to a distant region.
                 let near = tiers.partition_point(|tier| tier.rank <= reach(tiers[0].rank));
-                if tiers[..near].iter().any(|tier| tier.sites().any(|site| capacities.is_estimated(site))) {
+                if tiers[..near]
+                    .iter()
+                    .any(|tier| tier.destinations().any(|destination| capacities.is_estimated(destination)))
+                {
                     tiers.truncate(near);
                 }
                 (nothing(false), vec![Stream { demand: self.rate(), tiers, weights: &supply.capacity }])
@@ -184,7 +199,8 @@ pub(super) fn spilling<'a>(
 ) -> Vec<Stream<'a>> {
     let stream = |(at, tier): (usize, &TierGroups)| {
         let used = tier.groups.iter().map(|group| (group, group.sum(shares))).filter(|(_, share)| *share > 0.0);
-        let mut groups: Vec<_> = used.map(|(group, weight)| Group { weight, sites: group.sites.clone() }).collect();
+        let mut groups: Vec<_> =
+            used.map(|(group, weight)| Group { weight, destinations: group.destinations.clone() }).collect();
         let share: f64 = groups.iter().map(|group| group.weight).sum();
         (share > 0.0).then(|| {
             groups.iter_mut().for_each(|group| group.weight /= share);

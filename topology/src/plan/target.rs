@@ -3,8 +3,8 @@
 use std::num::NonZeroU32;
 
 use super::capacity::Supply;
+use super::destinations::fraction;
 use super::readiness::{Allocation, allocate, by_readiness};
-use super::sites::fraction;
 use super::solution::{Pressure, Solution, Solved};
 use super::source::{Rule, Source};
 use super::tiers::{self, Group, Rank, Seen, TierGroups, only};
@@ -28,7 +28,7 @@ pub(super) struct Planner<'a> {
     source: &'a Source,
     allocation: &'a Allocation,
     rule: Rule,
-    /// By site: whether it is in a priority.
+    /// By destination: whether it is in a priority.
     placed: Vec<bool>,
 }
 
@@ -43,7 +43,7 @@ impl<'a> Planner<'a> {
         allocation: &'a Allocation,
     ) -> Self {
         let rule = source.rule(&solution.world, &solution.capacities);
-        Self { solution, solved, source, allocation, rule, placed: vec![false; solution.world.sites.len()] }
+        Self { solution, solved, source, allocation, rule, placed: vec![false; solution.world.destinations.len()] }
     }
 
     pub(super) fn plan(mut self) -> Plan {
@@ -58,7 +58,7 @@ impl<'a> Planner<'a> {
         if source.has_limits() {
             for (admits, drains) in [(healthy, true), (reachable, true), (reachable, false), (any, true), (any, false)]
             {
-                let tiers = only(&source.failover_order.tiers, |site| admits(source.limit(site)));
+                let tiers = only(&source.failover_order.tiers, |destination| admits(source.limit(destination)));
                 self.standbys(&tiers, drains, farthest, &mut priorities);
             }
         } else {
@@ -74,22 +74,22 @@ impl<'a> Planner<'a> {
         spoilt(Plan { service, client: source.locality.clone(), priorities, omitted: omitted.collect() })
     }
 
-    fn sites(&self, seen: &Seen) -> &'a [usize] {
-        &self.solution.layout.units[seen.unit].sites
+    fn destinations(&self, seen: &Seen) -> &'a [usize] {
+        &self.solution.layout.units[seen.unit].destinations
     }
 
     /// The units that have some of `shares`, nearest first. They count as placed from now on.
     fn take(&mut self, shares: &[f64]) -> Vec<Taken<'a>> {
-        let sites = shares.iter().zip(&self.source.failover_order.seen).filter(|(share, _)| **share > NO_SHARE);
+        let destinations = shares.iter().zip(&self.source.failover_order.seen).filter(|(share, _)| **share > NO_SHARE);
         let mut taken: Vec<Taken<'a>> = Vec::with_capacity(shares.iter().filter(|share| **share > NO_SHARE).count());
-        taken.extend(sites.filter_map(|(share, seen)| Some((seen.as_ref()?, *share))));
+        taken.extend(destinations.filter_map(|(share, seen)| Some((seen.as_ref()?, *share))));
         taken.sort_by_key(|(seen, _)| (seen.rank, seen.unit));
         taken.dedup_by(|(seen, share), (first, total)| {
             *total += if seen.unit == first.unit { *share } else { 0.0 };
             seen.unit == first.unit
         });
         for (seen, _) in &taken {
-            self.sites(seen).iter().for_each(|site| self.placed[*site] = true);
+            self.destinations(seen).iter().for_each(|destination| self.placed[*destination] = true);
         }
         taken
     }
@@ -104,7 +104,7 @@ impl<'a> Planner<'a> {
         planned.collect()
     }
 
-    /// Adds priorities for the ready sites of `tiers`, each weighted as if all higher priorities had failed.
+    /// Adds priorities for the ready destinations of `tiers`, each weighted as if all higher priorities had failed.
     fn standbys(
         &mut self,
         mut tiers: &[TierGroups],
@@ -116,17 +116,24 @@ impl<'a> Planner<'a> {
             return;
         }
         let mut supply = self.solution.capacities.supply(drains).clone();
-        let remove = |supply: &mut Supply, site: usize| {
-            (supply.ready[site], supply.weight[site], supply.capacity[site]) = (0.0, 0.0, 0.0);
+        let remove = |supply: &mut Supply, destination: usize| {
+            (supply.ready[destination], supply.weight[destination], supply.capacity[destination]) = (0.0, 0.0, 0.0);
         };
-        (0..self.placed.len()).filter(|site| self.placed[*site]).for_each(|site| remove(&mut supply, site));
-        while let Some(nearest) = tiers.iter().position(|tier| tier.sites().any(|site| supply.weight[site] > 0.0)) {
+        (0..self.placed.len())
+            .filter(|destination| self.placed[*destination])
+            .for_each(|destination| remove(&mut supply, destination));
+        while let Some(nearest) =
+            tiers.iter().position(|tier| tier.destinations().any(|destination| supply.weight[destination] > 0.0))
+        {
             tiers = &tiers[nearest..];
             let taken = self.take(&self.standby_shares(tiers, &supply));
             if taken.is_empty() {
                 break;
             }
-            taken.iter().flat_map(|(seen, _)| self.sites(seen)).for_each(|site| remove(&mut supply, *site));
+            taken
+                .iter()
+                .flat_map(|(seen, _)| self.destinations(seen))
+                .for_each(|destination| remove(&mut supply, *destination));
             let planned = |(seen, share): Taken<'_>| self.planned(seen, weight(share), 0.0, self.spare(seen, farthest));
             priorities.push(taken.iter().copied().map(planned).collect());
         }
@@ -138,9 +145,10 @@ impl<'a> Planner<'a> {
         let Some(solved) = self.solved.filter(|_| self.rule == Rule::Configuration) else {
             return by_readiness(world, tiers, supply).shares;
         };
-        let spare = |site: &usize| (supply.capacity[*site] * world.target - solved.load[*site]).max(0.0);
+        let spare =
+            |destination: &usize| (supply.capacity[*destination] * world.target - solved.load[*destination]).max(0.0);
         let carries = |group: &Group, offered: f64| {
-            (group.sites.iter().map(spare).sum::<f64>() / (offered * self.source.rate())).min(1.0)
+            (group.destinations.iter().map(spare).sum::<f64>() / (offered * self.source.rate())).min(1.0)
         };
         allocate(tiers, &supply.capacity, carries).shares
     }
@@ -149,7 +157,8 @@ impl<'a> Planner<'a> {
     fn unhealthy(&mut self) -> Vec<PlannedLocality> {
         let rest: Vec<_> = self.placed.iter().map(|placed| f64::from(u8::from(!placed))).collect();
         let planned = self.take(&rest).into_iter().map(|(seen, _)| {
-            let failed = self.sites(seen).iter().all(|site| self.solution.world.sites[*site].failed);
+            let failed =
+                self.destinations(seen).iter().all(|destination| self.solution.world.destinations[*destination].failed);
             let because = if failed { Reason::ClusterFailed } else { Reason::NothingReady };
             PlannedLocality { unhealthy: true, ..self.planned(seen, NonZeroU32::MIN, 0.0, because) }
         });
@@ -159,12 +168,14 @@ impl<'a> Planner<'a> {
     fn planned(&self, seen: &Seen, weight: NonZeroU32, share: f64, because: Reason) -> PlannedLocality {
         let Solution { world, layout, capacities, .. } = self.solution;
         let unit = &layout.units[seen.unit];
-        let sites = || unit.sites.iter().map(|site| &world.sites[*site]);
-        let sum = |by_site: &[f64]| unit.sites.iter().fold(0.0, |sum, site| sum + by_site[*site]);
+        let destinations = || unit.destinations.iter().map(|destination| &world.destinations[*destination]);
+        let sum = |by_destination: &[f64]| {
+            unit.destinations.iter().fold(0.0, |sum, destination| sum + by_destination[*destination])
+        };
         let supply = capacities.supply(true);
         let carries = match self.rule {
             Rule::Readiness => {
-                let not_terminating = sites().map(|site| f64::from(site.not_terminating)).sum();
+                let not_terminating = destinations().map(|destination| f64::from(destination.not_terminating)).sum();
                 Carries::FractionOfLoad(fraction(world.policy, sum(&supply.ready), not_terminating))
             }
             Rule::Estimates | Rule::Configuration => Carries::RequestsPerSecond(sum(&supply.capacity) * world.target),
@@ -175,30 +186,35 @@ impl<'a> Planner<'a> {
             weight,
             share,
             tier: seen.tier.clone(),
-            ready: sites().filter(|site| !site.failed).fold(0, |sum, site| sum.saturating_add(site.ready)),
-            total: sites().fold(0, |sum, site| sum.saturating_add(site.total)),
+            ready: destinations()
+                .filter(|destination| !destination.failed)
+                .fold(0, |sum, destination| sum.saturating_add(destination.ready)),
+            total: destinations().fold(0, |sum, destination| sum.saturating_add(destination.total)),
             carries,
             because,
             unhealthy: false,
         }
     }
 
-    /// The pressure on the unit's coolest ready site, if capacity matters to this source.
+    /// The pressure on the unit's coolest ready destination, if capacity matters to this source.
     fn pressure(&self, seen: &Seen) -> Pressure {
         let Some(solved) = self.solved.filter(|_| self.rule != Rule::Readiness) else { return Pressure::Spare };
         let weights = &self.solution.capacities.supply(self.source.drains).weight;
-        let ready = self.sites(seen).iter().filter(|site| weights[**site] > 0.0);
-        ready.map(|site| solved.pressure[*site]).min().unwrap_or(Pressure::Spare)
+        let ready = self.destinations(seen).iter().filter(|destination| weights[**destination] > 0.0);
+        ready.map(|destination| solved.pressure[*destination]).min().unwrap_or(Pressure::Spare)
     }
 
     fn limit(&self, seen: &Seen) -> Option<Limit> {
-        self.source.limit(self.sites(seen)[0])
+        self.source.limit(self.destinations(seen)[0])
     }
 
-    /// The name of the unit's drain, if all its ready sites are drained. Otherwise the other zones still take traffic.
+    /// The name of the unit's drain, if all its ready destinations are drained. Otherwise the other zones still take
+    /// traffic.
     fn drain(&self, seen: &Seen) -> Option<String> {
-        let sites = self.sites(seen).iter().map(|site| &self.solution.world.sites[*site]);
-        let mut drains = sites.filter(|site| site.weight > 0.0).map(|site| site.drain);
+        let destinations =
+            self.destinations(seen).iter().map(|destination| &self.solution.world.destinations[*destination]);
+        let mut drains =
+            destinations.filter(|destination| destination.weight > 0.0).map(|destination| destination.drain);
         let first = drains.next()??;
         drains.all(|drain| drain.is_some()).then(|| first.name.clone())
     }
@@ -247,9 +263,10 @@ impl<'a> Planner<'a> {
             return None;
         }
         let tier = self.source.tiers().iter().find(|tier| tier.rank == seen.rank)?;
-        let group = tier.groups.iter().find(|group| group.sites.contains(&self.sites(seen)[0]))?;
+        let group = tier.groups.iter().find(|group| group.destinations.contains(&self.destinations(seen)[0]))?;
         let weights = &self.solution.capacities.supply(self.source.drains).weight;
-        let live = tier.groups.iter().filter(|group| group.sites.iter().any(|site| weights[*site] > 0.0));
+        let live =
+            tier.groups.iter().filter(|group| group.destinations.iter().any(|destination| weights[*destination] > 0.0));
         let shares = &self.allocation.shares;
         let tier_share: f64 = tier.groups.iter().map(|group| group.sum(shares)).sum();
         let part = tier_share * group.weight / live.map(|group| group.weight).sum::<f64>();

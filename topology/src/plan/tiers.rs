@@ -1,9 +1,9 @@
-//! The failover order: which sites a client may use, how it reaches each, and in which order they fill.
+//! The failover order: which destinations a client may use, how it reaches each, and in which order they fill.
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
-use super::sites::World;
+use super::destinations::World;
 use super::{OmittedBecause, Route, Tier};
 use crate::names::{ClusterName, Locality, NetworkName, RegionName};
 use crate::policy::Preference;
@@ -23,15 +23,15 @@ const DISTANT: Rank = 4;
 
 /// One client's failover order.
 pub(super) struct FailoverOrder {
-    /// The tiers, nearest first. None is empty, and a site is in at most one.
+    /// The tiers, nearest first. None is empty, and a destination is in at most one.
     pub(super) tiers: Vec<TierGroups>,
-    /// How the client sees each site; `None` for one it may not use.
+    /// How the client sees each destination; `None` for one it may not use.
     pub(super) seen: Vec<Option<Seen>>,
     /// The clusters left out.
     pub(super) omitted: BTreeMap<ClusterName, OmittedBecause>,
 }
 
-/// A tier: sites that fill together.
+/// A tier: destinations that fill together.
 #[derive(Clone, PartialEq)]
 pub(super) struct TierGroups {
     pub(super) rank: Rank,
@@ -41,32 +41,35 @@ pub(super) struct TierGroups {
 
 impl TierGroups {
     /// A tier with one group.
-    pub(super) fn flat(sites: Vec<usize>) -> Self {
-        Self { rank: ZONE, groups: vec![Group { weight: 1.0, sites }] }
+    pub(super) fn flat(destinations: Vec<usize>) -> Self {
+        Self { rank: ZONE, groups: vec![Group { weight: 1.0, destinations }] }
     }
 
-    pub(super) fn sites(&self) -> impl Iterator<Item = usize> + Clone {
-        self.groups.iter().flat_map(|group| &group.sites).copied()
+    pub(super) fn destinations(&self) -> impl Iterator<Item = usize> + Clone {
+        self.groups.iter().flat_map(|group| &group.destinations).copied()
     }
 
-    /// Calls `give` with each site in order, and its fraction of the tier's load if only `open` sites take any.
+    /// Calls `give` with each destination in order, and its fraction of the tier's load if only `open` destinations
+    /// take any.
     pub(super) fn split(&self, weights: &[f64], open: impl Fn(usize) -> bool, mut give: impl FnMut(usize, f64)) {
-        let weight = |site: &usize| if open(*site) { weights[*site] } else { 0.0 };
-        let live = self.groups.iter().filter(|group| group.sites.iter().any(|site| weight(site) > 0.0));
+        let weight = |destination: &usize| if open(*destination) { weights[*destination] } else { 0.0 };
+        let live =
+            self.groups.iter().filter(|group| group.destinations.iter().any(|destination| weight(destination) > 0.0));
         let total: f64 = live.map(|group| group.weight).sum();
         for group in &self.groups {
-            let sum: f64 = group.sites.iter().map(weight).sum();
+            let sum: f64 = group.destinations.iter().map(weight).sum();
             let scale = if sum > 0.0 { group.weight / total / sum } else { 0.0 };
-            group.sites.iter().for_each(|site| give(*site, weight(site) * scale));
+            group.destinations.iter().for_each(|destination| give(*destination, weight(destination) * scale));
         }
     }
 }
 
-/// `tiers` with only the sites to `keep`.
+/// `tiers` with only the destinations to `keep`.
 pub(super) fn only(tiers: &[TierGroups], keep: impl Fn(usize) -> bool) -> Vec<TierGroups> {
     let group = |group: &Group| {
-        let sites: Vec<_> = group.sites.iter().copied().filter(|site| keep(*site)).collect();
-        (!sites.is_empty()).then_some(Group { weight: group.weight, sites })
+        let destinations: Vec<_> =
+            group.destinations.iter().copied().filter(|destination| keep(*destination)).collect();
+        (!destinations.is_empty()).then_some(Group { weight: group.weight, destinations })
     };
     let tiers =
         tiers.iter().map(|tier| TierGroups { rank: tier.rank, groups: tier.groups.iter().filter_map(group).collect() });
@@ -77,17 +80,17 @@ pub(super) fn only(tiers: &[TierGroups], keep: impl Fn(usize) -> bool) -> Vec<Ti
 #[derive(Clone, PartialEq)]
 pub(super) struct Group {
     pub(super) weight: f64,
-    /// Indexes into the world's sites.
-    pub(super) sites: Vec<usize>,
+    /// Indexes into the world's destinations.
+    pub(super) destinations: Vec<usize>,
 }
 
 impl Group {
-    pub(super) fn sum(&self, by_site: &[f64]) -> f64 {
-        self.sites.iter().map(|site| by_site[*site]).sum()
+    pub(super) fn sum(&self, by_destination: &[f64]) -> f64 {
+        self.destinations.iter().map(|destination| by_destination[*destination]).sum()
     }
 }
 
-/// A site as one client sees it.
+/// A destination as one client sees it.
 #[derive(Clone)]
 pub(super) struct Seen {
     /// An index into the layout's units.
@@ -96,28 +99,28 @@ pub(super) struct Seen {
     pub(super) rank: Rank,
 }
 
-/// One locality of a plan: a site, or all the sites of a cluster behind gateways.
+/// One locality of a plan: one destination, or all those of a cluster behind gateways.
 pub(super) struct Unit {
     pub(super) locality: Locality,
     pub(super) route: Route,
-    pub(super) sites: Vec<usize>,
+    pub(super) destinations: Vec<usize>,
 }
 
 /// The data that all clients' failover orders share.
 pub(super) struct Layout<'a> {
     /// Sorted by locality.
     pub(super) units: Vec<Unit>,
-    /// By site.
+    /// By destination.
     access: Vec<Access>,
-    /// The regions that have sites.
+    /// The regions that have destinations.
     regions: Vec<&'a RegionName>,
-    /// The networks that have sites.
+    /// The networks that have destinations.
     networks: Vec<&'a NetworkName>,
     /// The position of each region, by the client's region. Computed on first use.
     charts: BTreeMap<&'a RegionName, OnceLock<Vec<Position>>>,
 }
 
-/// How clients get to one site.
+/// How clients get to one destination.
 struct Access {
     /// An index into the layout's regions.
     region: usize,
@@ -151,33 +154,38 @@ impl<'a> Layout<'a> {
         let mut units = Vec::new();
         let mut behind_gateways: BTreeMap<Locality, Vec<usize>> = BTreeMap::new();
         let mut regions = Vec::new();
-        let mut networks: Vec<_> = world.sites.iter().filter_map(|site| Some(&site.cluster?.network)).collect();
+        let mut networks: Vec<_> =
+            world.destinations.iter().filter_map(|destination| Some(&destination.cluster?.network)).collect();
         networks.sort_unstable();
         networks.dedup();
         let mut access = Vec::new();
-        for (index, site) in world.sites.iter().enumerate() {
-            units.push(Unit { locality: site.locality.clone(), route: Route::Direct, sites: vec![index] });
-            if site.cluster.is_some_and(|cluster| !cluster.gateways.is_empty()) {
-                behind_gateways.entry(Locality { zone: None, ..site.locality.clone() }).or_default().push(index);
+        for (index, destination) in world.destinations.iter().enumerate() {
+            units.push(Unit {
+                locality: destination.locality.clone(),
+                route: Route::Direct,
+                destinations: vec![index],
+            });
+            if destination.cluster.is_some_and(|cluster| !cluster.gateways.is_empty()) {
+                behind_gateways.entry(Locality { zone: None, ..destination.locality.clone() }).or_default().push(index);
             }
-            if regions.last() != Some(&&site.locality.region) {
-                regions.push(&site.locality.region);
+            if regions.last() != Some(&&destination.locality.region) {
+                regions.push(&destination.locality.region);
             }
-            let policy = by_policy(world, site.locality);
-            let network = site.cluster.and_then(|cluster| networks.binary_search(&&cluster.network).ok());
+            let policy = by_policy(world, destination.locality);
+            let network = destination.cluster.and_then(|cluster| networks.binary_search(&&cluster.network).ok());
             access.push(Access { region: regions.len() - 1, network, direct: 0, gateway: None, policy });
         }
-        units.extend(behind_gateways.into_iter().map(|(locality, sites)| Unit {
+        units.extend(behind_gateways.into_iter().map(|(locality, destinations)| Unit {
             locality,
             route: Route::Gateway,
-            sites,
+            destinations,
         }));
         units.sort_by(|a, b| a.locality.cmp(&b.locality));
         for (index, unit) in units.iter().enumerate() {
-            for site in &unit.sites {
+            for destination in &unit.destinations {
                 match unit.route {
-                    Route::Direct => access[*site].direct = index,
-                    Route::Gateway => access[*site].gateway = Some(index),
+                    Route::Direct => access[*destination].direct = index,
+                    Route::Gateway => access[*destination].gateway = Some(index),
                 }
             }
         }
@@ -194,19 +202,20 @@ impl<'a> Layout<'a> {
             world.topology.cluster(&client.cluster).and_then(|home| self.networks.binary_search(&&home.network).ok());
         let mut omitted = BTreeMap::new();
         let mut groups: Vec<((Rank, usize), Group)> = Vec::new();
-        let mut seen = Vec::with_capacity(world.sites.len());
-        for (index, (site, access)) in world.sites.iter().zip(&self.access).enumerate() {
-            if world.full_policy.is_some_and(|policy| !policy.stays_within(client, site.locality)) {
+        let mut seen = Vec::with_capacity(world.destinations.len());
+        for (index, (destination, access)) in world.destinations.iter().zip(&self.access).enumerate() {
+            if world.full_policy.is_some_and(|policy| !policy.stays_within(client, destination.locality)) {
                 seen.push(None);
                 continue;
             }
-            let direct = (network.is_some() && access.network == network) || site.locality.cluster == client.cluster;
+            let direct =
+                (network.is_some() && access.network == network) || destination.locality.cluster == client.cluster;
             let (unit, weighted) = match (if direct { Some(access.direct) } else { access.gateway }, &access.policy) {
                 (Some(unit), Ok(weighted)) => (unit, weighted),
                 (Some(unit), Err(OmittedBecause::NotWeighted)) if cluster_local => (unit, &None),
                 (_, policy) => {
                     let because = policy.as_ref().err().cloned().unwrap_or(OmittedBecause::NoRoute);
-                    omitted.insert(site.locality.cluster.clone(), because);
+                    omitted.insert(destination.locality.cluster.clone(), because);
                     seen.push(None);
                     continue;
                 }
@@ -216,8 +225,8 @@ impl<'a> Layout<'a> {
                 None => by_tier(world, client, &self.units[unit].locality, &chart[access.region]),
             };
             match groups.iter_mut().rfind(|(key, _)| *key == (rank, group)) {
-                Some((_, group)) => group.sites.push(index),
-                None => groups.push(((rank, group), Group { weight, sites: vec![index] })),
+                Some((_, group)) => group.destinations.push(index),
+                None => groups.push(((rank, group), Group { weight, destinations: vec![index] })),
             }
             seen.push(Some(Seen { unit, tier, rank }));
         }
@@ -266,13 +275,13 @@ impl<'a> Layout<'a> {
     }
 }
 
-fn by_policy(world: &World<'_>, site: &Locality) -> Result<Option<Position>, OmittedBecause> {
+fn by_policy(world: &World<'_>, locality: &Locality) -> Result<Option<Position>, OmittedBecause> {
     let policy = &world.policy.locality;
-    if policy.allowed_regions.as_ref().is_some_and(|allowed| !allowed.contains(&site.region)) {
-        return Err(OmittedBecause::RegionNotAllowed { region: site.region.clone() });
+    if policy.allowed_regions.as_ref().is_some_and(|allowed| !allowed.contains(&locality.region)) {
+        return Err(OmittedBecause::RegionNotAllowed { region: locality.region.clone() });
     }
     let Some(all) = &policy.cluster_weights else { return Ok(None) };
-    let group = all.iter().position(|one| one.cluster == site.cluster && one.weight > 0);
+    let group = all.iter().position(|one| one.cluster == locality.cluster && one.weight > 0);
     let group = group.ok_or(OmittedBecause::NotWeighted)?;
     let weight = f64::from(all[group].weight);
     let percent = percent(weight, all.iter().map(|one| f64::from(one.weight)).sum());

@@ -18,8 +18,8 @@ pub(super) const LEAST: f64 = 1e-3;
 /// The smallest fraction of its weight that a serving locality has. It equals the lowest `warmup.minPercent`.
 const COLDEST: f64 = 0.01;
 
-/// The service's endpoints in one zone of one cluster.
-pub(super) struct Site<'a> {
+/// The service's endpoints in one zone of one cluster. Vectors "by destination" follow [`World::destinations`].
+pub(super) struct Destination<'a> {
     pub(super) locality: &'a Locality,
     /// Its cluster, if the topology knows it.
     pub(super) cluster: Option<&'a Cluster>,
@@ -37,7 +37,7 @@ pub(super) struct Site<'a> {
     pub(super) failed: bool,
 }
 
-impl Site<'_> {
+impl Destination<'_> {
     /// The fraction of its capacity that drains leave.
     pub(super) fn undrained(&self) -> f64 {
         self.drain.map_or(1.0, |drain| f64::from(100 - drain.percent.min(100)) / 100.0)
@@ -52,7 +52,7 @@ pub(super) struct World<'a> {
     /// The policy with all fields, if the caller has it.
     pub(super) full_policy: Option<&'a Effective>,
     /// The localities that list an endpoint, sorted.
-    pub(super) sites: Vec<Site<'a>>,
+    pub(super) destinations: Vec<Destination<'a>>,
     /// The target utilization, above 0.
     pub(super) target: f64,
 }
@@ -66,28 +66,29 @@ impl<'a> World<'a> {
             // A concurrency cannot be converted to requests per second without a latency.
             Some(Capacity::ConcurrentRequests(_)) | None => None,
         };
-        let sites = view.localities.iter().filter(|(_, facts)| facts.endpoints.total > 0).map(|(locality, facts)| {
-            let counts = &facts.endpoints;
-            let failed = view.liveness_of(&locality.cluster) == Liveness::Failed;
-            let ready = counts.ready.min(counts.total);
-            let listed = if failed || ready == 0 { 0.0 } else { counts.ready_weight.max(u64::from(ready)) as f64 };
-            let warm = warm(listed, facts.cold_weight);
-            let weight = listed * warm;
-            let known = facts.capacity.map(|capacity| capacity * warm);
-            let capacity = known.or_else(|| per_weight.map(|rps| rps * weight)).filter(|capacity| *capacity > 0.0);
-            Site {
-                locality,
-                cluster: topology.cluster(&locality.cluster),
-                ready,
-                total: counts.total,
-                not_terminating: counts.not_terminating(),
-                weight,
-                capacity: capacity.map(|capacity| capacity.clamp(LEAST, MOST)),
-                drain: drain_at(policy, locality),
-                failed,
-            }
-        });
-        Self { view, topology, policy, full_policy: None, sites: spoilt(sites.collect()), target }
+        let destinations =
+            view.localities.iter().filter(|(_, facts)| facts.endpoints.total > 0).map(|(locality, facts)| {
+                let counts = &facts.endpoints;
+                let failed = view.liveness_of(&locality.cluster) == Liveness::Failed;
+                let ready = counts.ready.min(counts.total);
+                let listed = if failed || ready == 0 { 0.0 } else { counts.ready_weight.max(u64::from(ready)) as f64 };
+                let warm = warm(listed, facts.cold_weight);
+                let weight = listed * warm;
+                let known = facts.capacity.map(|capacity| capacity * warm);
+                let capacity = known.or_else(|| per_weight.map(|rps| rps * weight)).filter(|capacity| *capacity > 0.0);
+                Destination {
+                    locality,
+                    cluster: topology.cluster(&locality.cluster),
+                    ready,
+                    total: counts.total,
+                    not_terminating: counts.not_terminating(),
+                    weight,
+                    capacity: capacity.map(|capacity| capacity.clamp(LEAST, MOST)),
+                    drain: drain_at(policy, locality),
+                    failed,
+                }
+            });
+        Self { view, topology, policy, full_policy: None, destinations: spoilt(destinations.collect()), target }
     }
 }
 
