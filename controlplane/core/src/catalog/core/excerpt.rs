@@ -9,7 +9,10 @@ use std::time::Duration;
 use portolan_federation::model::{Remote, RemoteCluster};
 use portolan_topology::names::{ClusterName, ServiceId, ServicePort};
 
-use super::{Call, Core, Inputs, Key, plan_key};
+use super::Core;
+use super::keys::{Key, plan_key};
+use crate::catalog::call::Call;
+use crate::catalog::inputs::Inputs;
 
 impl Core {
     /// A catalog that gives the same results for `key` as this one.

@@ -1,0 +1,164 @@
+//! The subscribed queries: adds them, publishes their answers, and removes those without subscribers. Pure.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use portolan_topology::feedback::Modes;
+use portolan_topology::names::{ServiceId, ServicePort};
+use tokio::sync::watch;
+
+use super::Core;
+use super::keys::{Key, plan_key};
+use super::pacing::Remembered;
+use crate::catalog::call::{Call, Via};
+use crate::catalog::compat::Slot;
+use crate::catalog::model::{Served, ServedService};
+use crate::catalog::resolve::{Meaning, resolve};
+use crate::catalog::served::{NameScope, Query};
+
+/// How long the ramp state of a plan without subscribers is kept.
+const REMEMBERED: Duration = Duration::from_secs(3600);
+
+/// A query that clients subscribe to, with its current answer.
+#[derive(Debug, Clone)]
+#[doc(hidden)]
+pub struct Subscription {
+    pub query: Query,
+    /// Set for the backend of a route.
+    pub via: Option<Via>,
+    pub served: Arc<ServedService>,
+    pub modes: Modes,
+}
+
+impl Core {
+    /// The subscriptions of each service that was planned, or lost a subscriber, since the last call.
+    pub(in crate::catalog) fn take_planned(&mut self, now: Duration) -> Vec<(ServiceId, Vec<Subscription>)> {
+        let services = std::mem::take(&mut self.planned);
+        let subscription = |call: &Call| {
+            let planned = self.plans.get(&Some(plan_key(call, self.port_of(call, now)?)).filter(Key::is_served)?)?;
+            Some(Subscription {
+                query: call.query.clone(),
+                via: call.via.clone(),
+                served: planned.served.clone(),
+                modes: planned.served.policy.modes,
+            })
+        };
+        let of = |service| {
+            let mut calls: Vec<_> = self.slots.get(service).into_iter().flat_map(HashMap::keys).collect();
+            // A locality has one estimator, which takes the last plan. A backend's calls mostly come through its routes.
+            calls.sort_by_key(|call| &call.via);
+            calls.into_iter().filter_map(subscription).collect()
+        };
+        services.iter().map(|service| (service.clone(), of(service))).collect()
+    }
+
+    pub(in crate::catalog) fn port_of(&self, query: &Query, now: Duration) -> Option<u16> {
+        let Meaning::Port(port) = self.resolve(query, now) else { return None };
+        Some(port)
+    }
+
+    /// Subscribes to `query`. The receiver has an answer immediately.
+    pub(in crate::catalog) fn watch(&mut self, query: impl Into<Call>, now: Duration) -> watch::Receiver<Served> {
+        let query: Call = query.into();
+        let slot = self.slots.get(&query.service).and_then(|slots| slots.get(&query));
+        // A query that has lost all subscribers is planned again below, and keeps its ramp state.
+        if let Some(slot) = slot.filter(|slot| slot.is_watched()) {
+            return slot.sender.subscribe();
+        }
+        // The replan below updates only this query, so first apply pending changes to the service's other queries.
+        self.queue_due(now);
+        if let Some(since) = self.backlog.remove(&query.service) {
+            self.answer_again(query.service.clone(), since, now);
+        }
+        self.replan(&query.service, [&query], now, now);
+        let served = self.answer(&query, now);
+        self.plans.publish_wanted();
+        match self.slots.get(&query.service) {
+            // Another name of the port may share the plan.
+            Some(slots) => self.update_answers(slots.iter().filter(|(other, _)| other.client == query.client), now),
+            None => self.rotation.add(query.service.clone()),
+        }
+        if let Some(via) = &query.via {
+            self.backends.entry(via.dialed.service.clone()).or_default().insert(query.service.clone());
+        }
+        let slot = Slot::new(served);
+        let receiver = slot.sender.subscribe();
+        self.slots.entry(query.service.clone()).or_default().insert(query, slot);
+        receiver
+    }
+
+    /// The channel of a subscribed query.
+    pub(in crate::catalog) fn slot(&mut self, query: &Call) -> Option<&mut Slot> {
+        self.slots.get_mut(&query.service)?.get_mut(query)
+    }
+
+    /// The lists that plans need: the watched ports, as far as their numbers are known.
+    pub(in crate::catalog) fn wanted(&self) -> watch::Receiver<BTreeSet<ServicePort>> {
+        self.plans.wanted()
+    }
+
+    /// Whether some client subscribes to the federated name of `service`.
+    pub(in crate::catalog) fn is_dialed(&self, service: &ServiceId) -> bool {
+        let mut calls = self.slots.get(service).into_iter().flat_map(HashMap::keys);
+        calls.any(|call| call.via.is_none() && call.pod_cluster.is_none() && call.scope == NameScope::Federation)
+    }
+
+    /// The services that have subscribers.
+    pub(in crate::catalog) fn watched(&self) -> BTreeSet<ServiceId> {
+        self.slots.keys().cloned().collect()
+    }
+
+    pub(super) fn resolve(&self, query: &Query, now: Duration) -> Meaning {
+        if self.awaits_policy && query.scope == NameScope::Federation {
+            return Meaning::NotYet;
+        }
+        resolve(self.inputs(), query, now.saturating_sub(self.started))
+    }
+
+    pub(super) fn update_answers<'a>(&self, slots: impl IntoIterator<Item = (&'a Call, &'a Slot)>, now: Duration) {
+        for (query, slot) in slots {
+            slot.publish(self.answer(query, now));
+        }
+    }
+
+    /// The answer to `query`, from the plan in effect.
+    pub(super) fn answer(&self, query: &Call, now: Duration) -> Served {
+        let key = match self.resolve(query, now) {
+            Meaning::Port(port) => plan_key(query, port),
+            Meaning::Absent => return Served::Absent,
+            Meaning::NotYet => return Served::NotYet,
+        };
+        match self.plans.get(&key) {
+            Some(planned) if !planned.unanswered => Served::Present(planned.served.clone()),
+            _ => Served::NotYet,
+        }
+    }
+
+    /// Removes queries without subscribers, and plans that no query uses.
+    pub(super) fn forget(&mut self, now: Duration) {
+        for (service, slots) in &mut self.slots {
+            if slots.extract_if(|_, slot| !slot.is_watched()).count() > 0 {
+                self.planned.insert(service.clone());
+            }
+        }
+        self.slots.retain(|_, slots| !slots.is_empty());
+        self.rotation.retain(|service| self.slots.contains_key(service));
+        self.backends.clear();
+        let mut used: HashSet<Key> = HashSet::new();
+        for query in self.slots.values().flat_map(HashMap::keys) {
+            if let Some(via) = &query.via {
+                self.backends.entry(via.dialed.service.clone()).or_default().insert(query.service.clone());
+            }
+            if let Meaning::Port(port) = self.resolve(query, now) {
+                used.insert(plan_key(query, port));
+            }
+        }
+        for (key, planned) in self.plans.take_unused(&used) {
+            self.unsaved_plans.insert(key.clone());
+            self.remembered.insert(key, Remembered { paced: planned.paced, used: now });
+        }
+        let expired = self.remembered.extract_if(|_, remembered| now >= remembered.used + REMEMBERED);
+        self.unsaved_plans.extend(expired.map(|(key, _)| key));
+    }
+}
