@@ -7,6 +7,8 @@
 #[doc(hidden)]
 pub mod addressing;
 pub mod certs;
+#[doc(hidden)]
+pub mod clock;
 mod coordinator;
 pub mod disk;
 mod error;

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use jiff::Timestamp;
 use portolan_core::measurement::{Measurement, Measurements, Subject};
 use portolan_federation::Federation;
+use portolan_federation::clock;
 use portolan_topology::names::{ClusterName, NodeName};
 use portolan_xds::lrs::drains::DrainMeter;
 use tokio::sync::watch;
@@ -47,13 +48,13 @@ pub(crate) async fn run(
     last_run: Option<Timestamp>,
     slot: watch::Sender<Arc<Measurements>>,
 ) {
-    let outage = last_run.map_or(Duration::ZERO, |at| Timestamp::now().duration_since(at).unsigned_abs());
+    let outage = last_run.map_or(Duration::ZERO, |at| clock::now().duration_since(at).unsigned_abs());
     let reconnected = Instant::now() + outage.min(MAX_BACKOFF);
     let (exchange, policy) = (federation.exchange(), federation.policy().applied());
     let mut summaries = Summaries::new(TOPIC, cluster.clone(), federation.clone());
     loop {
         let set = policy.borrow().clone();
-        let subjects = Subject::all(&set, Timestamp::now());
+        let subjects = Subject::all(&set, clock::now());
         let own = if subjects.is_empty() { Vec::new() } else { meter.reporters() };
         let payload: Bytes = own.iter().flat_map(|client| client.to_be_bytes()).collect();
         exchange.share(REPORTERS, (!own.is_empty()).then(|| (REPORTERS.to_owned(), payload)).into_iter().collect());

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use jiff::Timestamp;
 use parking_lot::Mutex;
 use portolan_federation::Federation;
+use portolan_federation::clock;
 use portolan_federation::disk::Disk;
 use portolan_federation::exchange::{Entries, Snapshot};
 use portolan_topology::names::{ClusterName, NodeName};
@@ -308,7 +308,7 @@ impl Inner {
             }
             let (version, bytes) = {
                 let state = self.state.lock();
-                (*self.to_save.borrow(), state.set.save(self.now(), Timestamp::now()))
+                (*self.to_save.borrow(), state.set.save(self.now(), clock::now()))
             };
             let disk = disk.clone();
             let written = tokio::task::spawn_blocking(move || disk.write(NAME, &bytes?)).await;
@@ -323,7 +323,7 @@ impl Inner {
 
 fn load(disk: &dyn Disk) -> Result<Set, String> {
     let bytes = disk.read(NAME).map_err(|error| error.to_string())?;
-    bytes.map_or_else(|| Ok(Set::default()), |bytes| Set::load(&bytes, 0, Timestamp::now()))
+    bytes.map_or_else(|| Ok(Set::default()), |bytes| Set::load(&bytes, 0, clock::now()))
 }
 
 fn encode<'a>(records: impl Iterator<Item = (&'a str, Record)>) -> Entries {

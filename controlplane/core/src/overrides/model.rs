@@ -4,6 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use portolan_federation::clock;
 use portolan_topology::duration::DurationText;
 use portolan_topology::feedback::{Mode, Modes};
 use portolan_topology::names::{ClusterName, ServiceId};
@@ -111,7 +112,7 @@ impl Override {
             services: Vec::from_iter(service),
             reason: reason.trim().to_owned(),
             by,
-            at: Timestamp::now(),
+            at: clock::now(),
         }
     }
 

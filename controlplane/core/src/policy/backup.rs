@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use jiff::Timestamp;
+use portolan_federation::clock;
 use portolan_federation::fleet::{Fleet, POLICY_RESTORE};
 use portolan_federation::policy::model::Change;
 use portolan_federation::policy::{Machine, Recovery};
@@ -78,7 +79,7 @@ impl PolicyService {
             (raft.machine(), consistent)
         };
         let (api_version, kind, cluster) = (API_VERSION.to_owned(), KIND.to_owned(), self.cluster.to_string());
-        Ok(Backup { api_version, kind, cluster, taken_at: Timestamp::now(), consistent, policy })
+        Ok(Backup { api_version, kind, cluster, taken_at: clock::now(), consistent, policy })
     }
 
     /// Starts a new Raft group from the backup file `body`, or else from this cluster's log.

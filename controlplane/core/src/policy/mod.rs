@@ -17,8 +17,8 @@ mod write;
 use std::cell::OnceCell;
 use std::sync::Arc;
 
-use jiff::Timestamp;
 use portolan_federation::Federation;
+use portolan_federation::clock;
 use portolan_federation::policy::Policy;
 use portolan_topology::names::ClusterName;
 use portolan_topology::policy::DrainSpec;
@@ -106,7 +106,7 @@ impl PolicyService {
         let callers = OnceCell::new();
         let callers = &|| callers.get_or_init(|| self.callers(&inputs));
         let history = |key: &str| policy.machine().changes().filter(|change| change.key == key).cloned().collect();
-        let (nacked, now) = (self.federation.nacked(), Timestamp::now());
+        let (nacked, now) = (self.federation.nacked(), clock::now());
         let mismatches = &self.agreement.clusters();
         let measurements = self.measurements.borrow().clone();
         let measured = &|spec: &DrainSpec, cluster: &ClusterName| {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use jiff::Timestamp;
+use portolan_federation::clock;
 use portolan_federation::fleet::{Fleet, POLICY_ZONE_NAMES};
 use portolan_federation::policy::Outcome;
 use portolan_federation::policy::model::{Command, PolicyChange};
@@ -103,7 +104,7 @@ impl PolicyService {
         options: &WriteOptions,
         writer: Writer,
     ) -> Result<Option<Written>, Refusal> {
-        let (Writer { owner, by, token }, at) = (writer, Timestamp::now());
+        let (Writer { owner, by, token }, at) = (writer, clock::now());
         let policy = self.raft();
         let before = policy.applied().borrow().clone();
         let after = preview(&before, &change);

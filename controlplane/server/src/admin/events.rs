@@ -6,8 +6,8 @@ use std::time::Duration;
 use axum::extract::{Query as Parameters, State};
 use axum::routing::get;
 use axum::{Json, Router};
-use jiff::Timestamp;
 use portolan_core::policy::Refusal;
+use portolan_federation::clock;
 use portolan_topology::duration::DurationText;
 use portolan_topology::names::ServiceId;
 use serde::Deserialize;
@@ -48,7 +48,7 @@ async fn events(
     let mut filter = Filter {
         // A `--follow` request skips the name check, which would fail after a restart until the services are known.
         service: service.map(|name| resolve(&admin, &name, after.is_none())).transpose()?,
-        since: duration("since", since.as_deref())?.and_then(|since| Timestamp::now().checked_sub(since).ok()),
+        since: duration("since", since.as_deref())?.and_then(|since| clock::now().checked_sub(since).ok()),
         after: after.unwrap_or(0),
     };
     let mut history = admin.events.clone();

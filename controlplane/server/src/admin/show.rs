@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use jiff::Timestamp;
 use portolan_core::catalog::model::Inputs;
 use portolan_core::catalog::served::Query;
 use portolan_core::catalog::usage::Usages;
 use portolan_core::catalog::{Basis, PlanKey, notes};
+use portolan_federation::clock;
 use portolan_federation::fleet::Fleet;
 use portolan_federation::model::{PolicyStanding, RemoteCluster, Role, Unreachable};
 use portolan_federation::policy::Progress;
@@ -58,7 +58,7 @@ impl Admin {
         }
         let mut file = self.topology_status.borrow().as_ref().clone();
         file.warnings.extend(self.policy.boundaries_warning());
-        let seconds_since = |since| u64::try_from(Timestamp::now().duration_since(since).as_secs()).unwrap_or(0);
+        let seconds_since = |since| u64::try_from(clock::now().duration_since(since).as_secs()).unwrap_or(0);
         let base = Status {
             cluster: self.cluster.clone(),
             node: self.node.clone(),
@@ -131,7 +131,7 @@ impl Admin {
 
     fn certificate(&self) -> CertificateShown {
         let CertificateStatus { expires, error } = self.credentials.status().borrow().clone();
-        let expires_in_seconds = expires.duration_since(Timestamp::now()).as_secs();
+        let expires_in_seconds = expires.duration_since(clock::now()).as_secs();
         CertificateShown { expires, expires_in_seconds, error }
     }
 

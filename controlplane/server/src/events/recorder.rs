@@ -12,6 +12,7 @@ use portolan_core::overrides::Active;
 use portolan_core::tasks;
 use portolan_core::tasks::changed;
 use portolan_federation::Federation;
+use portolan_federation::clock;
 use portolan_federation::disk::Disk;
 use portolan_federation::fleet::VERSION;
 use portolan_topology::topology::Topology;
@@ -54,7 +55,7 @@ pub(crate) fn start(inputs: Inputs, shutdown: CancellationToken) -> (watch::Rece
     inputs.catalog.observe(queue.clone());
     let (shifts, bursts, clusters, paths) = Default::default();
     let recorder = Recorder { history: history.clone(), queue, shifts, bursts, clusters, paths };
-    recorder.put([Event::new(kind::START, format!("this replica started, version {VERSION}"), Timestamp::now())]);
+    recorder.put([Event::new(kind::START, format!("this replica started, version {VERSION}"), clock::now())]);
     let task = async move {
         let stopped = CancellationToken::new();
         let record = async {
@@ -85,7 +86,7 @@ impl Observer for Queue {
         for Replanned { key, before, after, .. } in changes {
             if let Some(before) = before.as_ref().filter(|before| cause::is_relevant(before, after)) {
                 let (key, before, after) = (key.clone(), before.clone(), after.clone());
-                self.steps.lock().push(Queued { key, before, after, at: Timestamp::now() });
+                self.steps.lock().push(Queued { key, before, after, at: clock::now() });
                 self.filled.notify_one();
             }
         }
@@ -123,7 +124,7 @@ impl Recorder {
                 () = either(&mut remote, &mut fleet) => {
                     // Do not keep a snapshot of the remote state: its next update would have to copy it.
                     let fleet = fleet.borrow().clone();
-                    let events = self.clusters.update(&remote.borrow(), &fleet, Timestamp::now());
+                    let events = self.clusters.update(&remote.borrow(), &fleet, clock::now());
                     self.put(events);
                 }
                 () = changed(&mut policy) => {
@@ -133,26 +134,26 @@ impl Recorder {
                             history.put(event, now);
                         }
                     });
-                    self.put(changes::group(&before, &applied, Timestamp::now()));
+                    self.put(changes::group(&before, &applied, clock::now()));
                 }
                 () = changed(&mut overrides) => {
                     let before = std::mem::replace(&mut active, overrides.borrow().clone());
-                    self.put(changes::overrides(&before, &active, Timestamp::now()));
+                    self.put(changes::overrides(&before, &active, clock::now()));
                 }
                 () = changed(&mut topology) => {
                     let before = std::mem::replace(&mut hash, topology.borrow().short_hash());
                     let message = (before != hash).then(|| format!("the topology changed from {before} to {hash}"));
-                    self.put(message.map(|message| Event::new(kind::TOPOLOGY, message, Timestamp::now())));
+                    self.put(message.map(|message| Event::new(kind::TOPOLOGY, message, clock::now())));
                 }
                 () = changed(&mut paths) => {
                     let (paths, now) = (paths.borrow().clone(), Instant::now());
-                    for change in self.paths.update(&paths, Timestamp::now(), now) {
+                    for change in self.paths.update(&paths, clock::now(), now) {
                         self.bursts.add(change, now);
                     }
                 }
                 nacks = nacks.next() => {
                     for nack in nacks {
-                        self.bursts.add(changes::nack(nack, Timestamp::now()), Instant::now());
+                        self.bursts.add(changes::nack(nack, clock::now()), Instant::now());
                     }
                 }
             }
@@ -192,7 +193,7 @@ impl Recorder {
 fn edit(history: &watch::Sender<History>, change: impl FnOnce(&mut History, Timestamp)) {
     history.send_if_modified(|history| {
         let before = history.cursor();
-        change(history, Timestamp::now());
+        change(history, clock::now());
         history.cursor() != before
     });
 }

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::future::pending;
 use std::sync::Arc;
 
-use jiff::Timestamp;
 use portolan_core::catalog::LiveCatalog;
 use portolan_core::catalog::model::Streams;
 use portolan_core::overrides::Overrides;
@@ -13,6 +12,7 @@ use portolan_core::policy::agreement::Agreement;
 use portolan_core::readiness::Readiness;
 use portolan_core::tasks::changed;
 use portolan_core::tasks::{self, Tasks};
+use portolan_federation::clock;
 use portolan_federation::disk::Disk;
 use portolan_federation::model::Wanted;
 use portolan_federation::net::Net;
@@ -178,7 +178,7 @@ impl Pipeline {
             Some((kube, _)) => exports::follow(&kube.client, kube.exporting, &forbidden),
             None => source.exports.clone(),
         };
-        let catalog = LiveCatalog::open(cluster.clone(), &streams, disk.clone(), Timestamp::now);
+        let catalog = LiveCatalog::open(cluster.clone(), &streams, disk.clone(), clock::now);
         let (imported, imports) = watch::channel(BTreeSet::new());
         federation.want_from(both(catalog.wanted_from(), imports));
         let (local, remote) = (source.services.clone(), federation.remote_changes());

@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use portolan_federation::clock;
 use portolan_federation::policy::model::PolicyChange;
 use portolan_topology::duration::DurationText;
 use portolan_topology::names::ServiceId;
@@ -70,7 +71,7 @@ impl PolicyService {
         };
         let change = renewed(spec, &Renewal { percent: 0, over: lease, lease })?;
         let set = self.current_set().await?;
-        if let Some((stored, spec)) = running(&set, Timestamp::now()) {
+        if let Some((stored, spec)) = running(&set, clock::now()) {
             let (scope, by) = (&spec.scope, one_line(&stored.by));
             let error =
                 format!("{by} is running a drill of {scope}; wait, or abort it with `portolan policy delete {KEY}`");
@@ -87,7 +88,7 @@ impl PolicyService {
 
     pub async fn renew_drill(&self, id: u64, renewal: &Renewal, writer: Writer) -> Result<(), Refusal> {
         let set = self.current_set().await?;
-        let own = running(&set, Timestamp::now()).filter(|(stored, _)| stored.created == id);
+        let own = running(&set, clock::now()).filter(|(stored, _)| stored.created == id);
         let (stored, spec) = own.ok_or_else(|| Refusal::not_found(format!("{KEY} has expired or was deleted")))?;
         let options = WriteOptions { expect_revision: Some(stored.revision), ..WriteOptions::default() };
         self.write(renewed(spec.clone(), renewal)?, &options, writer).await.map(drop)
@@ -122,7 +123,7 @@ fn renewed(mut spec: DrainSpec, Renewal { percent, over, lease }: &Renewal) -> R
     if *percent > 100 {
         return Err(Refusal::invalid(format!("`percent` must be from 0 to 100, not {percent}")));
     }
-    let end = Timestamp::now() + lease.0;
+    let end = clock::now() + lease.0;
     spec.end_time = Some(end);
     (spec.percent, spec.over, spec.start_time) = match percent {
         // A Drain cannot have 0%. This one is pending until its last millisecond, and gets a full drain's safety check.

@@ -1,6 +1,6 @@
 //! The overview of clusters and problems. Its size does not grow with the number of services.
 
-use jiff::Timestamp;
+use portolan_federation::clock;
 use portolan_topology::policy::DrainSpec;
 use portolan_topology::policy::model::PolicyObject;
 use serde_json::{Value, json};
@@ -15,7 +15,7 @@ const MAX_PROBLEMS: usize = 200;
 pub(super) fn of(admin: &Admin) -> Value {
     let Extended { base: status, extension } = admin.status();
     let (topology, policy) = admin.catalog.with_inputs(|inputs| (inputs.topology.clone(), inputs.policy.clone()));
-    let now = Timestamp::now();
+    let now = clock::now();
     let objects = policy.iter().flat_map(|policy| policy.objects.values());
     let drains = objects.filter_map(|stored| match &stored.object {
         PolicyObject::Drain(drain) => Some(&drain.spec),

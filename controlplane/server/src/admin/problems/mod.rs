@@ -12,6 +12,7 @@ use std::time::Duration;
 use jiff::{SignedDuration, Timestamp};
 use portolan_core::catalog::model::Inputs;
 use portolan_core::overrides::LocalOverride;
+use portolan_federation::clock;
 use tokio::time::Instant;
 
 use super::Admin;
@@ -64,7 +65,7 @@ impl Kind {
 
 impl Admin {
     pub(super) fn problems(&self, inputs: &Inputs, overrides: &[LocalOverride]) -> Vec<Problem> {
-        let now = Timestamp::now();
+        let now = clock::now();
         let mut problems = self.outages.problems();
         problems.extend(policy::find(&self.policy, inputs));
         problems.extend(self.duplicate_clusters());
