@@ -11,6 +11,8 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use portolan_topology::names::{ClusterName, Locality, ServiceId, ServicePort};
+use portolan_topology::policy::model::Effective;
+use portolan_topology::topology::Topology;
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::split::follow;
@@ -114,6 +116,18 @@ impl Leg {
 
 fn query(port: &ServicePort, scope: NameScope, client: &Locality) -> Query {
     Query { service: port.service.clone(), port: PortRef::Number(port.port), scope, client: client.clone() }
+}
+
+/// Whether `policy` and the networks let the calls of `client` go to `destination`.
+pub(crate) fn can_use(topology: &Topology, policy: &Effective, client: &Locality, destination: &Locality) -> bool {
+    let is_weighted = policy.locality.cluster_weights.as_ref().is_none_or(|weights| {
+        weights.iter().any(|weighted| weighted.cluster == destination.cluster && weighted.weight > 0)
+    });
+    let is_reachable = || {
+        let clusters = topology.cluster(&client.cluster).zip(topology.cluster(&destination.cluster));
+        clusters.is_some_and(|(from, to)| from.network == to.network || !to.gateways.is_empty())
+    };
+    policy.allows(client, destination) && is_weighted && is_reachable()
 }
 
 /// A backend as a rule lists it.

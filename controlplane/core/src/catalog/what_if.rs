@@ -1,6 +1,7 @@
 //! Predicts where traffic would go after a change, by running the planner on a copy of its inputs. Changes nothing.
 
 mod cases;
+mod clients;
 pub mod model;
 mod service;
 #[cfg(test)]
@@ -119,7 +120,7 @@ fn predict(
         let called = legs.of(&present, id, &client, is_dialed(id));
         let called = called.iter().filter_map(|leg| {
             let service = |planner| Service::new(planner, now, leg, &legs, &context.exported, &overrides);
-            Some((service(&present)?.evaluate(&Change::default()), service(&future)?))
+            Some((service(&present)?.evaluate(&Change::default(), None), service(&future)?))
         });
         let mut called: Vec<_> = called.collect();
         for ((change, case), totals) in changes.iter().zip(&mut cases).zip(&mut totals) {

@@ -1,6 +1,5 @@
 //! Validates policy changes against the current state and writes them through Raft.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 
 use jiff::Timestamp;
@@ -9,13 +8,14 @@ use portolan_federation::fleet::{Fleet, POLICY_ZONE_NAMES};
 use portolan_federation::policy::Outcome;
 use portolan_federation::policy::model::{Command, PolicyChange};
 use portolan_topology::document::decode;
-use portolan_topology::names::{ClusterName, ServiceId};
+use portolan_topology::names::ClusterName;
 use portolan_topology::policy::model::parse;
 use portolan_topology::policy::model::{PolicyObject, PolicySet, StoredPolicy, conflicts};
 use portolan_topology::policy::{Drain, Owner, Scope, Verified};
 use portolan_topology::view::Liveness;
 use serde::{Deserialize, Serialize};
 
+use super::drain::problem::Problem;
 use super::drain::reach::{stranded, unknown_services};
 use super::{PolicyService, Refusal, status};
 use crate::catalog::model::Inputs;
@@ -189,14 +189,10 @@ impl PolicyService {
     fn check_reach(&self, after: &PolicySet, objects: &[PolicyObject], now: Timestamp) -> Result<Vec<String>, Refusal> {
         let inputs = self.catalog.snapshot();
         let (forced, not_forced): (Vec<&Drain>, Vec<&Drain>) = drains(objects).partition(|drain| drain.spec.force);
-        let refused = self.stranded(after, &not_forced, now);
-        if !refused.is_empty() {
-            let services: Vec<String> = refused.keys().map(ToString::to_string).collect();
-            let error = format!("{}; use --force or `force: true` to drain anyway", stranded_message(&refused));
-            return Err(Refusal::conflict("LeavesNothing", error).with("services", services));
+        if let Some(problem) = self.stranded(after, &not_forced, now) {
+            return Err(problem.refusal());
         }
-        let left = self.stranded(after, &forced, now);
-        let mut warnings: Vec<String> = (!left.is_empty()).then(|| stranded_message(&left)).into_iter().collect();
+        let mut warnings = Vec::from_iter(self.stranded(after, &forced, now).map(|problem| problem.to_string()));
         for drain in drains(objects) {
             let unknown = unknown_services(&inputs, &drain.spec);
             warnings.extend(unknown.iter().map(|service| format!("no cluster has a service {service}")));
@@ -204,21 +200,15 @@ impl PolicyService {
         Ok(warnings)
     }
 
-    /// The services that `drains` leave without endpoints, each with its description in a message.
-    fn stranded(&self, after: &PolicySet, drains: &[&Drain], now: Timestamp) -> BTreeMap<ServiceId, String> {
+    /// The services that `drains` leave without endpoints, if there are any.
+    fn stranded(&self, after: &PolicySet, drains: &[&Drain], now: Timestamp) -> Option<Problem> {
         if drains.is_empty() {
-            return BTreeMap::new();
+            return None;
         }
         let inputs = self.catalog.snapshot();
         let callers = self.callers(&inputs);
-        let local = self.stranded_beside_local_drains((&inputs, &callers), after, drains, now).into_iter().map(
-            |(service, cluster)| {
-                let described = format!("{service} (for clients in {cluster}, which has a local drain)");
-                (service, described)
-            },
-        );
-        let everywhere = stranded(&inputs, &callers, after, drains, now);
-        local.chain(everywhere.iter().map(|it| (it.service.clone(), it.to_string()))).collect()
+        let local = self.stranded_beside_local_drains((&inputs, &callers), after, drains, now);
+        Problem::new(&stranded(&inputs, &callers, after, drains, now), local)
     }
 
     /// A leader that runs 0.1.0 or 0.1.1 commits `drains` although another Drain was written at a revision `between` their
@@ -227,8 +217,7 @@ impl PolicyService {
         let set = self.raft().applied().borrow().clone();
         let mut all = set.objects.iter().filter(|(_, it)| matches!(it.object, PolicyObject::Drain(_)));
         let (other, _) = all.find(|(_, stored)| between.contains(&stored.revision))?;
-        let stranded = self.stranded(&set, &Vec::from_iter(drains), now);
-        let problem = (!stranded.is_empty()).then(|| stranded_message(&stranded))?;
+        let problem = self.stranded(&set, &Vec::from_iter(drains), now)?;
         Some(format!("{other} was written at the same time, and with it {problem}; end one of them"))
     }
 
@@ -257,16 +246,6 @@ fn drains(objects: &[PolicyObject]) -> impl Iterator<Item = &Drain> {
         PolicyObject::Drain(drain) => Some(drain),
         PolicyObject::TrafficPolicy(_) => None,
     })
-}
-
-fn stranded_message(stranded: &BTreeMap<ServiceId, String>) -> String {
-    let names: Vec<String> = stranded.values().cloned().collect();
-    let which = if let [only] = names.as_slice() {
-        only.clone()
-    } else {
-        format!("{} services ({})", names.len(), names.join(", "))
-    };
-    format!("the drain leaves {which} without other ready endpoints, so the drained endpoints would keep serving")
 }
 
 /// The set after `change`. A new object counts as newer than all existing ones.

@@ -134,7 +134,7 @@ async fn a_drain_is_refused_while_the_other_region_is_drained_locally() {
     federation.until(EAST, "/api/v1/overrides", |it| it["overrides"][0].is_object()).await;
     for cluster in [EAST, WEST] {
         let ran = federation.run(cluster, "drain region=east --reason test").await;
-        assert!(ran.err.contains("a.shop (for clients in west-a, which has a local drain)"), "{ran:?}");
+        assert!(ran.err.contains("a.shop has none for clients in west-a, which has a local drain"), "{ran:?}");
     }
     federation.ok(EAST, "drain region=west --reason test --dry-run").await;
     federation.ok(WEST, "undrain region=west --local").await;

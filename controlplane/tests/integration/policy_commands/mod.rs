@@ -274,7 +274,7 @@ async fn a_drain_first_names_the_services_that_it_would_leave_without_endpoints(
          serving; use --force or `force: true` to drain anyway\n"
     );
     let refused = portolan.fails(1, &["drain", "region=us-east", "--reason", "x"], "").await;
-    assert!(refused.contains("leaves 2 services (cart.shop, checkout.shop) without"), "{refused}");
+    assert!(refused.contains("leaves cart.shop and checkout.shop without"), "{refused}");
     assert_eq!(portolan.ok(&["policy", "list"], "").await, "no policy objects\n");
 
     let one = ["drain", "zone=us-east-1b", "--reason", "x", "--service", "checkout.shop", "--dry-run"];

@@ -40,7 +40,8 @@ async fn calls_stay_within_their_boundary_through_a_failure_and_a_drain() {
     until(LIMIT, "the restriction applies", applies).await;
     let drain = "drain cluster=east-a --over 0s --reason test";
     let (accepted, printed) = release.attempt(drain).await;
-    assert!(!accepted && printed.contains("cart.shop (for clients in east-a, because of `stayWithin`)"), "{printed}");
+    let cause = "cart.shop has none for clients in east-a, because of `stayWithin`";
+    assert!(!accepted && printed.contains(cause), "{printed}");
     release.run(&format!("{drain} --force")).await;
     release.dial("gRPC Go", "cart-primary.shop:8080").await.expect(&["30=100"]).await;
     services(&release.site, EAST, &flagger("11", "21"));

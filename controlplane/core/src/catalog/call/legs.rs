@@ -10,7 +10,7 @@ use portolan_topology::policy::model::{Effective, PolicySet};
 use crate::catalog::LiveCatalog;
 use crate::catalog::call::{self, Leg};
 use crate::catalog::core::Core;
-use crate::catalog::model::Served;
+use crate::catalog::model::{Inputs, Served};
 use crate::catalog::planner::Planner;
 use crate::catalog::ports;
 use crate::catalog::served::{NameScope, PortRef, Query};
@@ -89,15 +89,44 @@ pub(crate) struct Way {
     pub(crate) dialed: ServiceId,
     /// The service whose plan the calls follow: the backend, or the stable one for a canary.
     pub(crate) planned: ServiceId,
+    /// `None` if the calls get the plans of the planned service's own name, on any port.
+    pub(crate) ports: Option<RoutedPorts>,
+}
+
+/// The names of the ports that a route connects. They select the policies of single ports.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct RoutedPorts {
+    dialed: Option<String>,
+    planned: Option<String>,
 }
 
 impl Way {
+    fn of(inputs: &Inputs, leg: Leg) -> Self {
+        let Leg { query, routed, .. } = leg.stable().unwrap_or(leg);
+        let name = |service, number| ports::Reference::find(inputs, service, number)?.port.name.clone();
+        let ports = routed.as_ref().map(|it| RoutedPorts {
+            dialed: name(&it.dialed.service, it.dialed.port),
+            planned: if let PortRef::Number(number) = query.port { name(&query.service, number) } else { None },
+        });
+        let dialed = routed.map_or_else(|| query.service.clone(), |it| it.dialed.service);
+        Self { dialed, planned: query.service, ports }
+    }
+
+    /// The names of the planned service's ports that get these calls, in any cluster. `None` is a port without a name.
+    pub(crate) fn port_names<'a>(&'a self, inputs: &'a Inputs) -> BTreeSet<Option<&'a str>> {
+        if let Some(ports) = &self.ports {
+            return [ports.planned.as_deref()].into();
+        }
+        let all = ports::by_cluster(inputs, &self.planned).flat_map(|(_, ports)| ports);
+        let names: BTreeSet<_> = all.map(|port| port.name.as_deref()).collect();
+        if names.is_empty() { [None].into() } else { names }
+    }
+
     /// The policy of these calls, for the port of the planned service that has this name.
     pub(crate) fn policy(&self, set: &PolicySet, port: Option<&str>, at: Timestamp) -> Effective {
-        if self.dialed == self.planned {
-            set.effective(&self.planned, port, at)
-        } else {
-            set.inherited((&self.planned, port), (&self.dialed, None), at)
+        match &self.ports {
+            None => set.effective(&self.planned, port, at),
+            Some(ports) => set.inherited((&self.planned, port), (&self.dialed, ports.dialed.as_deref()), at),
         }
     }
 }
@@ -109,7 +138,7 @@ pub(crate) struct Ways(pub(crate) BTreeMap<ServiceId, BTreeSet<Way>>);
 impl Ways {
     /// Any other service is called by its own name.
     pub(crate) fn of(&self, service: &ServiceId) -> Vec<Way> {
-        let own = || vec![Way { dialed: service.clone(), planned: service.clone() }];
+        let own = || vec![Way { dialed: service.clone(), planned: service.clone(), ports: None }];
         self.0.get(service).map_or_else(own, |ways| ways.iter().cloned().collect())
     }
 }
@@ -122,7 +151,7 @@ impl LiveCatalog {
             return Ways::default();
         };
         let legs = Legs::new(&planner, &client, &[], now);
-        let way = |leg: Leg| Way { dialed: leg.dialed().clone(), planned: leg.stable().unwrap_or(leg).query.service };
+        let way = |leg| Way::of(&planner.inputs, leg);
         let ways = |id| legs.of(&planner, id, &client, self.is_dialed(id)).into_iter().map(way).collect();
         Ways(legs.backends().map(|id| (id.clone(), ways(id))).collect())
     }

@@ -6,7 +6,7 @@ use std::mem;
 use std::time::Duration;
 
 use portolan_topology::feedback::{CapacitySource, Mode};
-use portolan_topology::names::{ClusterName, Locality};
+use portolan_topology::names::{ClusterName, Locality, ServiceId};
 use portolan_topology::plan::Route;
 use portolan_topology::policy::{ActiveDrain, Scope};
 use portolan_topology::service::{EndpointCounts, LocalServices};
@@ -14,6 +14,7 @@ use portolan_topology::topology::Topology;
 use portolan_topology::view::Liveness;
 
 use super::cases::{Change, contains, cover};
+use super::clients::{Availability, Backend, Clients};
 use super::model::{Figures, Flow, LostDemand, Outcome, Row, ServicePrediction, Summary};
 use crate::catalog::PlanKey;
 use crate::catalog::assemble::Waiting;
@@ -39,6 +40,8 @@ pub(super) struct Service<'a> {
     topology: &'a Topology,
     /// Whether this cluster has endpoints that it does not export.
     private: bool,
+    /// The same for the backend whose plan the calls follow: the stable one for a canary, or else this one.
+    stable_private: bool,
     /// The clusters that need their own solve, with their local drains. The local cluster comes first.
     exceptions: Vec<(&'a ClusterName, Vec<ActiveDrain>)>,
     /// The requests per second that saturate each locality. A change does not alter a surviving locality's capacity.
@@ -46,13 +49,15 @@ pub(super) struct Service<'a> {
 }
 
 /// Source, destination and requests per second.
-type Flows = Vec<(Locality, Locality, f64)>;
+pub(super) type Flows = Vec<(Locality, Locality, f64)>;
 
 /// Where a service's traffic goes.
 pub(super) struct Evaluation {
     summary: Summary,
     localities: BTreeMap<Locality, Figures>,
     flows: Flows,
+    /// Empty after a change if the service has demand.
+    clients: Clients,
 }
 
 impl<'a> Service<'a> {
@@ -90,7 +95,10 @@ impl<'a> Service<'a> {
         prepared.assembled.view.demand = demand;
         enforced.into_iter().for_each(|enforced| prepared.feedback.estimates = enforced);
 
-        let private = exported.synced && inputs.local.services.contains_key(id) && !exported.services.contains_key(id);
+        let is_private = |id: &ServiceId| {
+            exported.synced && inputs.local.services.contains_key(id) && !exported.services.contains_key(id)
+        };
+        let (private, stable_private) = (is_private(id), is_private(&stable.as_ref().unwrap_or(leg).query.service));
         let drains = |name| {
             let services = [id].into_iter().chain(leg.routed.as_ref().map(|it| &it.dialed.service));
             Vec::from_iter(services.flat_map(|id| overrides.get(name).into_iter().flat_map(|active| active.drains(id))))
@@ -99,11 +107,22 @@ impl<'a> Service<'a> {
         let exceptions = clusters.map(|name| (name, drains(name)));
         let exceptions = exceptions.filter(|(name, drains)| !drains.is_empty() || (private && *name == cluster));
         let (is_canary, exceptions) = (stable.is_some(), exceptions.collect());
-        Some(Self { prepared, partners, is_canary, port, cluster, topology, private, exceptions, capacities })
+        Some(Self {
+            prepared,
+            partners,
+            is_canary,
+            port,
+            cluster,
+            topology,
+            private,
+            stable_private,
+            exceptions,
+            capacities,
+        })
     }
 
-    /// Solves the service as it would be after `change`.
-    pub(super) fn evaluate(&mut self, change: &Change) -> Evaluation {
+    /// Solves the service as it would be after `change`. `before` is `None` for the present state.
+    pub(super) fn evaluate(&mut self, change: &Change, before: Option<&Evaluation>) -> Evaluation {
         let Prepared { assembled, local_demand, policy, .. } = &self.prepared;
         let saved = (assembled.view.clone(), local_demand.clone(), policy.drains.clone());
         let partners = self.partners.clone();
@@ -117,6 +136,8 @@ impl<'a> Service<'a> {
         let ready = view.localities.iter().map(|(locality, state)| (locality.clone(), state.endpoints.ready));
         let mut localities: BTreeMap<Locality, Figures> = ready.map(figures).collect();
         let demand = view.demand.values().chain(self.prepared.local_demand.values()).fold(0.0, |sum, it| sum + it);
+        let clients = if demand > 0.0 && before.is_some() { Clients::default() } else { self.clients(change) };
+        let is_idle = demand == 0.0;
         let (flows, handed_over) = if demand > 0.0 || !partners.is_empty() { self.flows() } else { (Vec::new(), 0.0) };
         let demand = if self.is_canary { demand - handed_over } else { demand + handed_over };
         // What remains of a canary's demand may be a rounding error.
@@ -137,7 +158,19 @@ impl<'a> Service<'a> {
         let utilization = localities.values().filter_map(|figures| figures.utilization).reduce(f64::max);
         let mut summary = Summary { outcome: Outcome::Ok, demand, unserved, utilization };
         summary.outcome = self.outcome(&summary, &localities, change);
-        Evaluation { summary, localities, flows }
+        if is_idle {
+            summary.outcome = summary.outcome.max(self.idle_outcome(&clients, before, change));
+        }
+        Evaluation { summary, localities, flows, clients }
+    }
+
+    fn clients(&self, change: &Change) -> Clients {
+        let backend = |prepared, private: bool| Backend { prepared, private_in: private.then_some(self.cluster) };
+        let own = backend(&self.prepared, self.private);
+        match self.partners.first().filter(|_| self.is_canary) {
+            Some(stable) => Clients::of_canary(own, backend(stable, self.stable_private), self.topology, &change.drain),
+            None => Clients::of(own, self.topology, &change.drain),
+        }
     }
 
     fn apply(&mut self, change: &Change) {
@@ -147,11 +180,11 @@ impl<'a> Service<'a> {
                 state.recount(EndpointCounts { total: state.endpoints.total, ..EndpointCounts::default() });
             }
             let ends = |source: &Locality| change.lost_demand == LostDemand::Ends && contains(&change.lose, source);
-            // The calls to a service that is not exported end when its cluster is lost.
+            // The calls to a service that is not exported end when its cluster is lost, unless a stable backend takes them.
             let is_gone = |source: &Locality| {
                 self.private && source.cluster == *self.cluster && cover(&change.lose, self.cluster, self.topology)
             };
-            view.demand.retain(|source, _| !(ends(source) || is_gone(source)));
+            view.demand.retain(|source, _| !(ends(source) || (self.stable_private && is_gone(source))));
             local_demand.retain(|source, _| !(ends(source) || is_gone(source)));
             let rates = view.demand.values_mut().chain(local_demand.values_mut());
             rates.for_each(|rate| *rate *= change.demand.unwrap_or(1.0));
@@ -205,40 +238,37 @@ impl<'a> Service<'a> {
         f64::from(self.prepared.policy.locality.target_utilization_percent.max(1)) / 100.0
     }
 
+    /// Losing or draining a private service's whole cluster is not a problem, as in a Drain's safety check.
+    fn is_exempt(&self, scopes: &[Scope]) -> bool {
+        self.private && self.stable_private && cover(scopes, self.cluster, self.topology)
+    }
+
+    /// The outcome without demand, when any cluster may have clients. Those that had no endpoints `before` do not count.
+    fn idle_outcome(&self, clients: &Clients, before: Option<&Evaluation>, change: &Change) -> Outcome {
+        let lost_all = clients.availability.values().all(|it| *it == Availability::Nothing);
+        let remains =
+            |it: &ClusterName| change.lost_demand != LostDemand::Ends || !cover(&change.lose, it, self.topology);
+        let fails = before.is_some_and(|before| clients.worse_than(&before.clients).any(|it| lost_all || remains(it)));
+        if fails && !self.is_exempt(&change.lose) {
+            Outcome::NoEndpoints
+        } else if clients.stays && !self.is_exempt(&change.drain) {
+            Outcome::NotDrained
+        } else {
+            Outcome::Ok
+        }
+    }
+
     fn outcome(&self, summary: &Summary, localities: &BTreeMap<Locality, Figures>, change: &Change) -> Outcome {
-        // Losing or draining a private service's whole cluster is not a problem, as in a Drain's safety check.
-        let applies = |scopes: &[Scope]| !(self.private && cover(scopes, self.cluster, self.topology));
-        // Without demand, every ready locality counts as used. A canary needs none: the stable backend takes its calls.
-        let is_used =
-            |it: &Figures| if summary.demand > 0.0 { it.share > ROUNDING } else { it.ready > 0 && !self.is_canary };
-        let used = || localities.iter().filter(|(_, figures)| is_used(figures)).map(|(locality, _)| locality);
-        let is_drained = |locality: &Locality| contains(&change.drain, locality);
+        let stays = localities.iter().any(|(at, figures)| figures.share > ROUNDING && contains(&change.drain, at));
         let before = &self.prepared.assembled.view.localities;
         let is_lost =
             |at: &Locality| contains(&change.lose, at) && before.get(at).is_some_and(|it| it.endpoints.ready > 0);
-        let has_lost_all = |allowed: &dyn Fn(&Locality) -> bool| {
-            let mut own = localities.iter().filter(|(at, _)| allowed(at));
-            own.clone().any(|(at, _)| is_lost(at)) && own.all(|(_, figures)| figures.ready == 0)
-        };
-        let (mut stays, mut lost_all) = (used().any(is_drained), has_lost_all(&|_| true));
-        if summary.demand == 0.0 {
-            // Any cluster may have clients, and restrictions leave each its own destinations.
-            let remains =
-                |it: &ClusterName| change.lost_demand != LostDemand::Ends || !cover(&change.lose, it, self.topology);
-            let clients = || self.topology.clusters().filter_map(|cluster| self.topology.locality(&cluster.name, None));
-            let allows = |client: &Locality, at: &Locality| self.prepared.policy.allows(client, at);
-            stays &= clients().any(|client| {
-                let mut own = used().filter(|at| allows(&client, at)).peekable();
-                own.peek().is_some() && own.all(is_drained)
-            });
-            lost_all |=
-                clients().filter(|it| remains(&it.cluster)).any(|client| has_lost_all(&|at| allows(&client, at)));
-        }
-        let lost_all = lost_all && !self.is_canary;
+        // A canary needs no endpoints of its own while the stable backend takes its calls.
+        let lost_all = !self.is_canary && localities.keys().any(is_lost) && localities.values().all(|it| it.ready == 0);
         match summary.utilization.unwrap_or_default() {
-            _ if summary.unserved > 0.0 || (lost_all && applies(&change.lose)) => Outcome::NoEndpoints,
+            _ if summary.unserved > 0.0 || (lost_all && !self.is_exempt(&change.lose)) => Outcome::NoEndpoints,
             utilization if utilization > 1.0 + ROUNDING => Outcome::OverCapacity,
-            _ if stays && applies(&change.drain) => Outcome::NotDrained,
+            _ if stays && !self.is_exempt(&change.drain) => Outcome::NotDrained,
             utilization if utilization > self.target() + TOLERANCE + ROUNDING => Outcome::AboveTarget,
             _ => Outcome::Ok,
         }
@@ -246,7 +276,7 @@ impl<'a> Service<'a> {
 
     /// Evaluates `change` and compares the result with `before`.
     pub(super) fn compare(&mut self, before: &Evaluation, change: &Change, with_flows: bool) -> ServicePrediction {
-        let after = self.evaluate(change);
+        let after = self.evaluate(change, Some(before));
         let target = self.target();
         let mut rows: BTreeMap<&Locality, Row> = BTreeMap::new();
         for locality in before.localities.keys().chain(after.localities.keys()) {
@@ -290,9 +320,20 @@ pub(in crate::catalog) fn split_flows(
     topology: &Topology,
     wanted: &dyn Fn(&ClusterName) -> bool,
 ) -> [Flows; 2] {
+    let demand = canary.assembled.view.demand.iter().filter(|(source, _)| wanted(&source.cluster));
+    split(stable, canary, topology, demand.map(|(source, rate)| (source, *rate)))
+}
+
+/// Like [`split_flows`], for the given requests per second by source.
+pub(super) fn split<'a>(
+    stable: &Prepared,
+    canary: &Prepared,
+    topology: &Topology,
+    demand: impl IntoIterator<Item = (&'a Locality, f64)>,
+) -> [Flows; 2] {
     let (theirs, own) = (stable.solve(topology), canary.solve(topology));
     let mut flows = [Flows::new(), Flows::new()];
-    for (source, rate) in canary.assembled.view.demand.iter().filter(|(source, _)| wanted(&source.cluster)) {
+    for (source, rate) in demand {
         let (plan, borrowed) = follow(&theirs.plan(source), &own.plan(source), &canary.policy);
         for entry in plan.priorities.iter().flatten().filter(|entry| entry.share > 0.0 && !entry.unhealthy) {
             let is_borrowed = borrowed.contains(&entry.locality);

@@ -160,12 +160,29 @@ fn another_policy_or_topology_applies_only_after_the_change() {
     assert_eq!(refused.to_string(), "the topology has no cluster `east-a`; ask a cluster that it lists");
 }
 
-#[test]
-fn a_restriction_counts_without_demand() {
-    let mut world = world(None);
+fn without_demand(mut world: World) -> World {
     world.update_remote("west-a", |west| west.demand.clear());
     world.inputs.demand = Arc::default();
     world.apply();
+    world
+}
+
+#[test]
+fn a_new_policy_or_topology_can_leave_a_service_without_demand_no_endpoints() {
+    let world = without_demand(world(None));
+    let text = TOPOLOGY.replace("{name: west-a,", "{name: west-a, network: other,");
+    let isolated = Some(Arc::new(FullTopology::parse("t", &text).unwrap().0));
+    let questions = [
+        Question { policy: Some(policy("locality: {allowedRegions: [far]}")), ..lose(&[]) },
+        Question { policy: Some(policy("locality: {clusterWeights: [{cluster: east-b, weight: 1}]}")), ..lose(&[]) },
+        Question { topology: isolated, ..lose(&["region=east"]) },
+    ];
+    assert_eq!(questions.map(|question| only(ask(&world, &question)).after.outcome), [Outcome::NoEndpoints; 3]);
+}
+
+#[test]
+fn a_restriction_counts_without_demand() {
+    let world = without_demand(world(None));
     let drain = |scope| Question { drain: scopes(&[scope]), ..lose(&[]) };
     let ends = || Question { lost_demand: LostDemand::Ends, ..lose(&["region=east"]) };
     let (stays, east) = ("stayWithin: Region", "locality: {allowedRegions: [east]}");
@@ -258,6 +275,63 @@ fn the_stable_backend_takes_the_load_of_a_canary_that_is_lost_or_drained() {
     let context = Context { exported: world.inputs.local.clone(), overrides: Vec::new() };
     let dialed = predict(world.core.planner.clone(), world.now, &lose(&["region=east"]), &context, |_| true, || false);
     assert_eq!(only(dialed).after.outcome, Outcome::NoEndpoints, "its own name has nowhere to go");
+}
+
+/// The outcomes of `cart.shop` and of its canary.
+fn split_outcomes(prediction: Result<Prediction, Error>) -> [Outcome; 2] {
+    let services = prediction.unwrap().cases.remove(0).services;
+    [SERVICE, "next.shop"].map(|name| services.iter().find(|it| it.service == service(name)).unwrap().after.outcome)
+}
+
+#[test]
+fn a_canary_has_the_same_outcome_with_and_without_demand() {
+    use Outcome::{NoEndpoints, NotDrained, Ok};
+    let drain = |texts| Question { drain: scopes(texts), ..lose(&[]) };
+    let under = |fields, question| Question { policy: Some(policy(fields)), ..question };
+    let cases = [
+        (lose(&[]), [Ok, Ok]),
+        (lose(&["zone=e1"]), [Ok, Ok]),
+        (lose(&["region=east"]), [Ok, Ok]),
+        (lose(&["region=east", "region=west"]), [NoEndpoints, NoEndpoints]),
+        (under("stayWithin: Region", lose(&["region=east"])), [NoEndpoints, NoEndpoints]),
+        (under("locality: {allowedRegions: [far]}", lose(&[])), [NoEndpoints, NoEndpoints]),
+        (drain(&["zone=e1"]), [Ok, Ok]),
+        (drain(&["region=east"]), [Ok, Ok]),
+        (under("stayWithin: Region", drain(&["region=east"])), [NotDrained, NotDrained]),
+    ];
+    for (demand, world) in [(true, with_canary(world(None))), (false, without_demand(with_canary(world(None))))] {
+        let found = cases.each_ref().map(|(question, _)| split_outcomes(ask(&world, question)));
+        assert_eq!(found, cases.each_ref().map(|(_, wanted)| *wanted), "with demand: {demand}");
+    }
+}
+
+#[test]
+fn a_canary_without_demand_that_is_lost_alone_has_no_endpoints() {
+    let mut world = without_demand(with_canary(world(None)));
+    world.local(SERVICE, &[("e2", &["10.0.0.3:80"])]);
+    assert_eq!(split_outcomes(ask(&world, &lose(&["zone=e1"]))), [Outcome::Ok, Outcome::NoEndpoints]);
+}
+
+#[test]
+fn a_canary_that_is_scaled_to_zero_fails_only_with_its_stable_backend() {
+    let mut world = without_demand(with_canary(world(None)));
+    world.local("next.shop", &[]);
+    for scope in ["zone=e1", "region=east", "region=west"] {
+        assert_eq!(split_outcomes(ask(&world, &lose(&[scope]))), [Outcome::Ok; 2], "{scope}");
+    }
+    assert_eq!(split_outcomes(ask(&world, &lose(&["region=east", "region=west"]))), [Outcome::NoEndpoints; 2]);
+}
+
+#[test]
+fn the_calls_to_an_unexported_canary_outlast_its_cluster_if_the_stable_backend_is_exported() {
+    for world in [with_canary(world(None)), without_demand(with_canary(world(None)))] {
+        let mut exported = world.inputs.local.as_ref().clone();
+        exported.services.remove(&service("next.shop"));
+        let context = Context { exported: Arc::new(exported), overrides: Vec::new() };
+        let outcomes = |texts| split_outcomes(ask_in(&world, &lose(texts), &context));
+        assert_eq!(outcomes(&["region=east"]), [Outcome::Ok; 2]);
+        assert_eq!(outcomes(&["region=east", "region=west"]), [Outcome::NoEndpoints; 2]);
+    }
 }
 
 #[test]

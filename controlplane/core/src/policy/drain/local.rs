@@ -14,6 +14,7 @@ use portolan_topology::policy::{Drain, DrainSpec};
 use portolan_topology::view::Liveness;
 use serde_json::{Value, json};
 
+use super::problem::Problem;
 use super::reach::{Callers, Stranded, stranded, stranded_at};
 use super::spec_of;
 use crate::catalog::model::Inputs;
@@ -68,22 +69,12 @@ impl PolicyService {
         let after = with_drains(&set, active.0.iter().filter_map(as_drain).chain([drain.clone()]));
         let inputs = self.catalog.snapshot();
         let callers = self.callers(&inputs);
-        let services: Vec<_> = stranded_at(&inputs, &callers, &after, &[drain], clock::now())
-            .into_iter()
-            .filter(|it| affects(it, &inputs, &self.cluster))
-            .map(|stranded| stranded.service.to_string())
-            .collect();
-        let problem = format!(
-            "the drain leaves {} without other ready endpoints, so the drained endpoints would keep serving",
-            services.join(", ")
-        );
-        match (services.is_empty(), drain.spec.force) {
-            (true, _) => Ok(Vec::new()),
-            (false, true) => Ok(vec![problem]),
-            (false, false) => {
-                let error = format!("{problem}; use --force or `force: true` to drain anyway");
-                Err(Refusal::conflict("LeavesNothing", error).with("services", services))
-            }
+        let mut stranded = stranded_at(&inputs, &callers, &after, &[drain], Timestamp::now());
+        stranded.retain(|it| affects(it, &inputs, &self.cluster));
+        match Problem::new(&stranded, BTreeMap::new()) {
+            None => Ok(Vec::new()),
+            Some(problem) if drain.spec.force => Ok(vec![problem.to_string()]),
+            Some(problem) => Err(problem.refusal()),
         }
     }
 

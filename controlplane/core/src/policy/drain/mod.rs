@@ -5,6 +5,7 @@ pub mod drill;
 #[allow(clippy::unwrap_used, reason = "test fixtures, where a panic fails the test")]
 pub mod fixtures;
 pub mod local;
+pub(super) mod problem;
 pub(super) mod progress;
 pub(super) mod reach;
 

@@ -2,7 +2,7 @@
 //!
 //! The drained endpoints of such a service keep serving, which defeats the drain. Clients reach their own network
 //! directly and other networks through gateways, so a service may be stranded on only some networks. Under
-//! `stayWithin`, each cluster's clients have their own destinations.
+//! `stayWithin`, each cluster's clients have their own destinations. So does a port with a policy of its own.
 //!
 //! The backend of a route is also subject to the drains and restrictions of the dialed service. A canary is never stranded,
 //! because the stable backend takes its calls.
@@ -19,9 +19,10 @@ use portolan_topology::names::{ClusterName, Locality, NetworkName, ServiceId};
 use portolan_topology::policy::model::{Effective, PolicyObject, PolicySet};
 use portolan_topology::policy::{Drain, DrainSpec};
 use portolan_topology::service::{Health, LocalServices};
-use portolan_topology::topology::{Cluster, Topology};
+use portolan_topology::topology::Cluster;
 use portolan_topology::view::Liveness;
 
+use crate::catalog::call::can_use;
 use crate::catalog::call::legs::Ways;
 use crate::catalog::model::Inputs;
 use crate::policy::PolicyService;
@@ -45,24 +46,47 @@ impl PolicyService {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Stranded {
     pub(crate) service: ServiceId,
+    /// The name of the affected port, unless all ports that get the calls are affected alike.
+    pub(crate) port: Option<String>,
     /// The networks of the affected clients. Empty if all clients that had endpoints are affected.
     pub(crate) networks: Vec<NetworkName>,
     /// Under `stayWithin`, the clusters of the affected clients instead.
     pub(crate) clusters: Vec<ClusterName>,
 }
 
-impl fmt::Display for Stranded {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.service)?;
+impl Stranded {
+    /// Whether all ports and clients are affected.
+    pub(super) fn is_total(&self) -> bool {
+        self.port.is_none() && self.networks.is_empty() && self.clusters.is_empty()
+    }
+
+    /// The service or its port, in words.
+    pub(super) fn subject(&self) -> String {
+        self.port.as_ref().map_or_else(|| self.service.to_string(), |port| format!("port {port} of {}", self.service))
+    }
+
+    /// The affected clients in words, unless all are affected.
+    pub(super) fn clients(&self) -> Option<String> {
         if !self.clusters.is_empty() {
             let clusters: Vec<&str> = self.clusters.iter().map(ClusterName::as_str).collect();
-            return write!(f, " (for clients in {}, because of `stayWithin`)", clusters.join(", "));
-        }
-        if self.networks.is_empty() {
-            return Ok(());
+            return Some(format!("for clients in {}, because of `stayWithin`", clusters.join(", ")));
         }
         let networks: Vec<&str> = self.networks.iter().map(NetworkName::as_str).collect();
-        write!(f, " (for clients on network {})", networks.join(", "))
+        (!networks.is_empty()).then(|| format!("for clients on network {}", networks.join(", ")))
+    }
+}
+
+/// Sorts `all`, and removes repetitions and the parts of a service that is stranded as a whole.
+fn distinct(mut all: Vec<Stranded>) -> Vec<Stranded> {
+    all.sort();
+    all.dedup_by(|next, kept| next == kept || (next.service == kept.service && kept.is_total()));
+    all
+}
+
+impl fmt::Display for Stranded {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.subject())?;
+        self.clients().map_or(Ok(()), |clients| write!(f, " ({clients})"))
     }
 }
 
@@ -78,11 +102,7 @@ pub(crate) fn stranded(
     // Check end times as well as start times: an end can turn a fully drained cluster into a partly drained one.
     let times = all_drains(after).flat_map(|drain| [drain.spec.start_time, drain.spec.end_time]).flatten();
     let moments: BTreeSet<Timestamp> = times.filter(|at| *at > now).chain([now]).collect();
-    let mut found = BTreeMap::new();
-    for stranded in moments.into_iter().flat_map(|at| stranded_at(inputs, callers, after, drains, at)) {
-        found.entry(stranded.service.clone()).or_insert(stranded);
-    }
-    found.into_values().collect()
+    distinct(moments.into_iter().flat_map(|at| stranded_at(inputs, callers, after, drains, at)).collect())
 }
 
 /// The services that `drains` strand at the time `at`.
@@ -113,34 +133,37 @@ pub(crate) fn stranded_at(
         if is_private && is_own_cluster_drained(inputs, after, &service, at) {
             ready.retain(|locality| locality.cluster != inputs.cluster);
         }
-        let policy = way.policy(after, None, at).within(&inputs.topology);
-        let clients = if policy.stay_within.is_some() { &all } else { &one_per_network };
         let drained = |locality: &Locality, by: &[&DrainSpec]| {
             by.iter().any(|drain| [&service, &way.dialed].into_iter().any(|name| takes(drain, name, locality, at)))
         };
-        // For each cluster whose clients have endpoints, whether they keep any under the new drains.
-        let keeps = clients.iter().copied().filter_map(|client| {
-            let has =
-                |locality: &&Locality| usable(&inputs.topology, client, locality, &policy) && !drained(locality, &old);
-            let mut has = ready.iter().filter(has).peekable();
-            has.peek()?;
-            Some((client, has.any(|locality| !drained(locality, &new))))
-        });
-        let (kept, lost): (Vec<_>, Vec<_>) = keeps.partition(|(_, keeps)| *keeps);
-        if lost.is_empty() {
-            continue;
-        }
-        if policy.stay_within.is_some() {
-            let clusters = lost.into_iter().map(|(client, _)| client.name.clone()).collect();
-            stranded.push(Stranded { service, networks: Vec::new(), clusters });
-        } else {
-            let some = if kept.is_empty() { Vec::new() } else { lost };
-            let networks = some.into_iter().map(|(client, _)| client.network.clone()).collect();
-            stranded.push(Stranded { service, networks, clusters: Vec::new() });
+        let under = |policy: Effective| {
+            let clients = if policy.stay_within.is_some() { &all } else { &one_per_network };
+            // For each cluster whose clients have endpoints, whether they keep any under the new drains.
+            let keeps = clients.iter().copied().filter_map(|client| {
+                let source = Locality { region: client.region.clone(), zone: None, cluster: client.name.clone() };
+                let has = |it: &&Locality| can_use(&inputs.topology, &policy, &source, it) && !drained(it, &old);
+                let mut has = ready.iter().filter(has).peekable();
+                has.peek()?;
+                Some((client, has.any(|locality| !drained(locality, &new))))
+            });
+            let (kept, lost): (Vec<_>, Vec<_>) = keeps.partition(|(_, keeps)| *keeps);
+            let mut found =
+                Stranded { service: service.clone(), port: None, networks: Vec::new(), clusters: Vec::new() };
+            if policy.stay_within.is_some() {
+                found.clusters = lost.iter().map(|(client, _)| client.name.clone()).collect();
+            } else if !kept.is_empty() {
+                found.networks = lost.iter().map(|(client, _)| client.network.clone()).collect();
+            }
+            (!lost.is_empty()).then_some(found)
+        };
+        let of_port = |port| (port, under(way.policy(after, port, at).within(&inputs.topology)));
+        let by_port = Vec::from_iter(way.port_names(inputs).into_iter().map(of_port));
+        let differ = by_port.windows(2).any(|pair| pair[0].1 != pair[1].1);
+        for (port, found) in by_port {
+            stranded.extend(found.map(|it| Stranded { port: port.filter(|_| differ).map(str::to_owned), ..it }));
         }
     }
-    stranded.dedup_by(|a, b| a.service == b.service);
-    stranded
+    distinct(stranded)
 }
 
 /// The services that a drain names but that no cluster is known to have.
@@ -198,20 +221,10 @@ fn takes(drain: &DrainSpec, service: &ServiceId, locality: &Locality, at: Timest
     drain.percent == 100 && drain.is_active(service, at) && drain.scope.contains(locality)
 }
 
-/// Whether the clients in `client` may be sent to `locality`.
-fn usable(topology: &Topology, client: &Cluster, locality: &Locality, policy: &Effective) -> bool {
-    let Some(cluster) = topology.cluster(&locality.cluster) else { return false };
-    let source = Locality { region: client.region.clone(), zone: None, cluster: client.name.clone() };
-    let allowed = policy.allows(&source, locality);
-    let weights = policy.locality.cluster_weights.as_ref();
-    let weighted = weights.is_none_or(|weights| {
-        weights.iter().any(|weighted| weighted.cluster == locality.cluster && weighted.weight > 0)
-    });
-    allowed && weighted && (cluster.network == client.network || !cluster.gateways.is_empty())
-}
-
 #[cfg(test)]
 mod tests {
+    use portolan_topology::service::Port;
+
     use super::super::fixtures::{drain, inputs, set};
     use super::*;
 
@@ -263,6 +276,47 @@ mod tests {
             let wanted = clients.map(|it| format!("checkout.shop (for clients in {it}, because of `stayWithin`)"));
             assert_eq!(left.first().map(ToString::to_string), wanted, "{value} {scope}");
         }
+    }
+
+    /// What a drain of `scope` strands. checkout.shop has the ports `grpc` and `admin` in `use1-a` and `usw1-a`, and each
+    /// of `policies` is the port that it targets, if any, and its fields.
+    fn left_under(policies: &[(Option<&str>, &str)], scope: &str) -> Vec<String> {
+        let mut inputs = inputs(&["use1-a/a", "usw1-a/d"], &[]);
+        let ports = [(80, "grpc"), (90, "admin")].map(|(number, name)| Port { number, name: Some(name.to_owned()) });
+        for service in Arc::make_mut(&mut inputs.local).services.values_mut() {
+            Arc::make_mut(service).ports = ports.to_vec();
+        }
+        for cluster in Arc::make_mut(&mut inputs.remote).clusters.values_mut() {
+            Arc::make_mut(cluster).services.values_mut().for_each(|service| service.ports = ports.to_vec());
+        }
+        let objects = policies.iter().enumerate().flat_map(|(index, (port, fields))| {
+            let section = port.map(|port| format!(", sectionName: {port}")).unwrap_or_default();
+            let text = format!(
+                "{{apiVersion: portolan.dev/v1alpha1, kind: TrafficPolicy, metadata: {{name: p{index}, namespace: shop}}, \
+                 spec: {{targetRefs: [{{kind: Service, name: checkout{section}}}], {fields}}}}}"
+            );
+            portolan_topology::policy::model::parse("p", &text, None).unwrap()
+        });
+        let new = drain(scope);
+        let after = crate::policy::preview::with_objects(&set(std::slice::from_ref(&new)), &Vec::from_iter(objects));
+        let left = stranded(&inputs, &Callers::default(), &after, &[&new], Timestamp::UNIX_EPOCH);
+        left.iter().map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn a_restriction_of_one_port_counts() {
+        let (east, stays) = ("locality: {allowedRegions: [us-east]}", "stayWithin: Region");
+        assert_eq!(left_under(&[(Some("admin"), east)], "region=us-east"), ["port admin of checkout.shop"]);
+        assert_eq!(left_under(&[(Some("admin"), east)], "region=us-west"), [""; 0]);
+        assert_eq!(left_under(&[(Some("missing"), east)], "region=us-east"), [""; 0]);
+        assert_eq!(left_under(&[(None, east), (Some("admin"), "timeout: 1s")], "region=us-east"), ["checkout.shop"]);
+        assert_eq!(
+            left_under(&[(Some("admin"), stays), (Some("grpc"), east)], "region=us-east"),
+            [
+                "port admin of checkout.shop (for clients in use1-a, use1-b, because of `stayWithin`)",
+                "port grpc of checkout.shop"
+            ]
+        );
     }
 
     #[test]
