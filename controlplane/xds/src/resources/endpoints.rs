@@ -11,7 +11,7 @@ use envoy_types::pb::envoy::config::endpoint::v3::{
 use envoy_types::pb::google::protobuf::UInt32Value;
 use portolan_core::catalog::model::ServedService;
 use portolan_topology::names::{Locality as OurLocality, ZoneName};
-use portolan_topology::plan::PlannedLocality;
+use portolan_topology::plan::{PlannedLocality, Reason};
 use portolan_topology::service::{Endpoint, Health};
 
 use super::server::socket_address;
@@ -30,7 +30,7 @@ pub(super) fn present(name: &str, service: &ServedService) -> ClusterLoadAssignm
     let mut endpoints = Vec::new();
     let mut priority = 0;
     for planned in &service.plan.priorities {
-        let before = endpoints.len();
+        let (before, mut returning) = (endpoints.len(), Vec::new());
         for planned in planned {
             let listed = service.endpoints.get(&planned.locality).map(|listed| listed.as_slice()).unwrap_or_default();
             // Clients NACK duplicate addresses, so only the first locality in plan order keeps one.
@@ -40,9 +40,14 @@ pub(super) fn present(name: &str, service: &ServedService) -> ClusterLoadAssignm
                 .map(|endpoint| lb_endpoint(endpoint, planned.unhealthy))
                 .collect();
             if !lb_endpoints.is_empty() {
-                endpoints.push(locality_endpoints(planned, priority, lb_endpoints));
+                let is_returning = matches!(planned.because, Reason::Ramping { from, to } if from < to);
+                let group = if is_returning { &mut returning } else { &mut endpoints };
+                group.push(locality_endpoints(planned, priority, lb_endpoints));
             }
         }
+        // grpc-java identifies a priority by its first locality. If that had been a standby, it would replace its
+        // connections to all the others, and can lose a call while it does.
+        endpoints.append(&mut returning);
         if endpoints.len() > before {
             priority += 1;
         }

@@ -23,6 +23,7 @@ use envoy_types::pb::google::protobuf::value::Kind as ValueKind;
 use portolan_client::xds::resources as client;
 use portolan_core::catalog::served::{Served, ServedService};
 use portolan_core::fixtures::{place, place_in, planned, ready, served, service};
+use portolan_topology::plan::{PlannedLocality, Reason};
 use portolan_topology::service::{Endpoint, Health, Shard};
 use proptest::prelude::*;
 use prost::Message;
@@ -104,6 +105,17 @@ fn a_name_leads_from_its_listener_to_its_endpoints_in_every_class() {
             }
         }
     }
+}
+
+#[test]
+fn a_returning_locality_is_listed_after_those_in_use() {
+    let (home, away, standby) = (place("a"), place_in("use1-b", "a"), place("b"));
+    let returning = PlannedLocality { because: Reason::Ramping { from: 0.0, to: 1.0 }, ..planned(&home, 1) };
+    let priorities = vec![vec![returning, planned(&away, 9)], vec![planned(&standby, 1)]];
+    let pods = [(home, "10.0.0.1:80"), (away, "10.0.0.2:80"), (standby, "10.0.0.3:80")];
+    let listed = assignment(service(priorities, pods.map(|(locality, address)| (locality, vec![ready(address)]))));
+    let order = listed.endpoints.iter().map(|it| (it.priority, it.load_balancing_weight.unwrap().value));
+    assert_eq!(Vec::from_iter(order), [(0, 9), (0, 1), (1, 1)]);
 }
 
 #[test]

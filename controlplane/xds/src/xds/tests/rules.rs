@@ -267,7 +267,7 @@ fn every_rule_has_its_tests() {
     let (_, rules) = docs.split_once("\n## Protocol rules\n").unwrap();
     let rules = rules.split("\n## ").next().unwrap_or_default();
     let rows: Vec<&str> = rules.lines().filter(|line| line.starts_with('|')).skip(2).collect();
-    assert_eq!(rows.len(), 16);
+    assert_eq!(rows.len(), 17);
     for (row, number) in rows.into_iter().zip(1..) {
         let cells: Vec<&str> = row.trim_matches('|').split('|').map(str::trim).collect();
         let [delivered, _, tests] = &cells[..] else { panic!("{row}") };
