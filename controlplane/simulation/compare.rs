@@ -1,0 +1,189 @@
+//! The invariants that compare two answers: the clients' traffic with `explain`, `what-if` and a new control plane.
+
+use std::rc::Rc;
+
+use serde_json::Value;
+
+use crate::history::{Drain, Event, Locality, Name, PORTS, PodState, Scope, Stop};
+use crate::oracle::rules::{Rules, list};
+use crate::oracle::{Invariant, REACTION, Violation};
+use crate::run::Run;
+use crate::system::balancer::{Shares, configured};
+use crate::system::client::Client;
+use crate::system::replica::Shown;
+
+/// The longest hold-down and ramp, and the longest recovery of a path.
+const SETTLING_SECONDS: u64 = 900;
+
+fn locality(value: &Value) -> Option<Locality> {
+    Locality::parse(value["zone"].as_str()?, value["cluster"].as_str()?)
+}
+
+/// A description, if a share differs by more than 3 points.
+fn difference(client: &Client, expected: &Shares) -> Option<String> {
+    let actual = configured(&client.backends.borrow());
+    let of = |shares: &Shares, locality| shares.get(locality).copied().unwrap_or(0.0);
+    let differs = actual.keys().chain(expected.keys()).any(|it| (of(&actual, it) - of(expected, it)).abs() > 0.03);
+    let show =
+        |shares: &Shares| Vec::from_iter(shares.iter().map(|(to, it)| format!("{to} {:.0}%", 100.0 * it))).join(", ");
+    differs.then(|| format!("client {} is served [{}] instead of [{}]", client.number, show(&actual), show(expected)))
+}
+
+/// The share and plan of each backend in an answer of `explain`.
+fn plans(explained: &Value) -> Vec<(f64, &Value)> {
+    match list(&explained["rules"]).first() {
+        Some(rule) => list(&rule["backends"]).iter().map(|it| (it["share"].as_f64().unwrap(), &it["plan"])).collect(),
+        None => vec![(1.0, &explained["plan"])],
+    }
+}
+
+impl Run {
+    /// Waits until `wrong` finds nothing.
+    fn eventually(
+        &mut self,
+        invariant: Invariant,
+        seconds: u64,
+        mut wrong: impl FnMut(&mut Self) -> Result<Option<String>, Violation>,
+    ) -> Result<(), Violation> {
+        let end = self.now() + seconds;
+        while let Some(detail) = wrong(self)? {
+            if self.now() >= end {
+                return Err(self.violation(invariant, detail));
+            }
+            self.pass(1)?;
+        }
+        Ok(())
+    }
+
+    fn shown(&self, client: &Client) -> Option<Rc<Shown>> {
+        self.system.serving(client)?.state.shown.borrow().clone()
+    }
+
+    /// The clients of federated names, which are the ones that `explain` describes.
+    fn federated_clients(&self) -> Vec<Rc<Client>> {
+        self.system.clients.values().filter(|client| client.call.name != Name::ClusterLocal).cloned().collect()
+    }
+
+    fn explain(&mut self, client: &Client) -> Result<Option<Value>, Violation> {
+        let (call, zone) = (&client.call, client.locality.zone_name());
+        let line = format!("GET explain/{}:{}?from={zone}&cluster=c{}", call.service, PORTS[call.port].1, call.cluster);
+        Ok(self.ok(call.cluster, &line, "")?.filter(|_| self.shown(client).is_some()))
+    }
+
+    pub fn check_explain(&mut self) -> Result<(), Violation> {
+        for client in self.federated_clients() {
+            // `explain` is a second old when it is compared, so the two may differ for as long as a ramp lasts.
+            self.eventually(Invariant::Explain, 150, |run| {
+                let Some(explained) = run.explain(&client)? else { return Ok(None) };
+                let mut shares = Shares::new();
+                for (share, plan) in plans(&explained) {
+                    for entry in list(&plan["priorities"][0]).iter().filter(|entry| entry["unhealthy"] != true) {
+                        *shares.entry(locality(&entry["locality"]).unwrap()).or_default() +=
+                            share * entry["share"].as_f64().unwrap();
+                    }
+                }
+                run.oracle.report.exercise(Invariant::Explain, shares.keys().any(|it| *it != client.locality));
+                Ok(difference(&client, &shares))
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Waits until no fault, ramp, hold-down, path verdict or timed drain is left. Returns whether that happened.
+    fn rest(&mut self) -> Result<bool, Violation> {
+        self.settle()?;
+        let end = self.now() + SETTLING_SECONDS;
+        // Without calls, a path is not tested, and keeps its verdict.
+        while !self.system.has_faults() && self.now() < end && self.system.clients.values().all(|it| it.rate.get() > 0)
+        {
+            let mut is_resting = true;
+            for client in self.system.clients.clone().into_values() {
+                let explained = self.explain(&client)?.unwrap_or_default().to_string();
+                is_resting &= !explained.contains("\"ramping\"") && !explained.contains("\"heldDown\"");
+                is_resting &= self.shown(&client).is_some_and(|shown| {
+                    let will_change = |it: &Value| match it["status"]["phase"].as_str() {
+                        None | Some("Ended") => false,
+                        Some(phase) => phase != "Complete" || !it["spec"]["endTime"].is_null(),
+                    };
+                    ["paths", "overrides"].iter().all(|key| list(&shown.status[key]).is_empty())
+                        && !list(&shown.policies["items"]).iter().any(will_change)
+                });
+            }
+            if is_resting {
+                return Ok(true);
+            }
+            self.pass(5)?;
+        }
+        Ok(false)
+    }
+
+    /// Spill by capacity has a dead band of 5 points, so it depends on what happened before.
+    fn has_capacity(&self, client: &Client) -> bool {
+        let world = self.system.world.lock();
+        self.shown(client).is_none_or(|shown| !Rules::new(&world, &client.call, &shown).field("capacity").is_null())
+    }
+
+    pub fn rehearse(&mut self, scope: Scope, lose: bool) -> Result<(), Violation> {
+        if !self.rest()? {
+            return Ok(());
+        }
+        let mut predictions = Vec::new();
+        for client in self.federated_clients() {
+            // Of several ports, names and routes, `what-if` shows only the worst.
+            let call = &client.call;
+            let mut others = self.system.clients.values().filter(|it| it.call.service == call.service);
+            let is_plain = others.all(|it| it.call.port == call.port && it.call.name != Name::ClusterLocal);
+            if !is_plain || self.system.world.lock().routes.contains_key(&call.service) || self.has_capacity(&client) {
+                continue;
+            }
+            let line = format!(
+                "GET what-if?{}={scope}&services={}&detail=true",
+                if lose { "lose" } else { "drain" },
+                call.service
+            );
+            let Some(answer) = self.ok(call.cluster, &line, "")? else { continue };
+            let flows = list(&answer["cases"][0]["services"][0]["flows"]).iter();
+            let own = flows.filter(|flow| locality(&flow["source"]) == Some(client.locality));
+            let mut shares =
+                Shares::from_iter(own.filter_map(|it| locality(&it["destination"]).zip(it["after"].as_f64())));
+            let sum: f64 = shares.values().sum();
+            shares.values_mut().for_each(|share| *share /= sum.max(f64::MIN_POSITIVE));
+            predictions.push((client, shares));
+        }
+        if lose {
+            self.perform(&Event::Pods { service: None, scope, state: PodState::Unready })?;
+        } else if !self.drain(0, &Drain { scope, service: None, percent: 100, local: false, seconds: None })? {
+            return Ok(());
+        }
+        let moves = predictions.iter().any(|(client, shares)| difference(client, shares).is_some());
+        self.oracle.report.exercise(Invariant::WhatIf, moves);
+        self.pass(REACTION)?;
+        self.eventually(Invariant::WhatIf, 150, |_| {
+            Ok(predictions.iter().find_map(|(client, it)| difference(client, it)))
+        })
+    }
+
+    pub fn renew(&mut self, cluster: usize) -> Result<(), Violation> {
+        let clusters = self.system.world.lock().clusters.clone();
+        let holds_all_policy = clusters[cluster].voter && clusters.iter().filter(|it| it.voter).count() == 1;
+        if holds_all_policy || self.oracle.ledger.is_none() || !self.rest()? {
+            return Ok(());
+        }
+        self.pass(REACTION)?;
+        let clients = self.system.clients.values().filter(|it| it.call.cluster == cluster && !self.has_capacity(it));
+        let before = Vec::from_iter(clients.map(|client| (client.clone(), configured(&client.backends.borrow()))));
+        for replica in 0..clusters[cluster].replicas {
+            self.perform(&Event::Restart { cluster, replica, how: Stop::Wiped, seconds: 1 })?;
+        }
+        self.eventually(Invariant::Current, 90, |run| {
+            let waiting = before.iter().find(|(client, _)| run.shown(client).is_none());
+            Ok(waiting.map(|(client, _)| format!("client {} is not served", client.number)))
+        })?;
+        self.pass(REACTION)?;
+        if self.oracle.ledger.is_none() {
+            return Ok(());
+        }
+        self.oracle.report.exercise(Invariant::Current, !before.is_empty());
+        self.eventually(Invariant::Current, 150, |_| Ok(before.iter().find_map(|(client, it)| difference(client, it))))
+    }
+}

@@ -1,0 +1,140 @@
+//! The files and request bodies that an operator would write for a world. Pure.
+
+use std::collections::BTreeMap;
+
+use jiff::{SignedDuration, Timestamp};
+use serde_json::{Value, json};
+
+use crate::history::{Drain, PORTS, PodState, Policy, Target, ZONES, split};
+use crate::world::World;
+
+pub fn topology(world: &World, version: usize) -> String {
+    let name = |region: usize| format!("r{region}");
+    let (mut regions, mut failover, mut boundaries) = (Vec::new(), BTreeMap::new(), BTreeMap::<_, Vec<_>>::new());
+    for region in 0..world.regions() {
+        let clusters = world.clusters.iter().enumerate().filter(|(_, cluster)| cluster.region == region);
+        let clusters = Vec::from_iter(clusters.map(|(number, cluster)| {
+            json!({"name": format!("c{number}"), "controlPlane": {"address": format!("peers-{number}"), "voter": cluster.voter}})
+        }));
+        let zones = ZONES.map(|zone| format!("r{region}-{zone}"));
+        regions.push(json!({"name": name(region), "zones": zones, "clusters": clusters}));
+        let targets = world.failover(version, region).into_iter();
+        let targets = Vec::from_iter(targets.map(|(to, weight)| json!({"region": name(to), "weight": weight})));
+        failover.extend((!targets.is_empty()).then(|| (name(region), targets)));
+        boundaries.entry(format!("b{}", World::boundary(version, region))).or_default().push(name(region));
+    }
+    let spec = json!({"regions": regions, "failover": failover, "boundaries": boundaries});
+    json!({"apiVersion": "portolan.dev/v1alpha1", "kind": "Topology", "metadata": {"name": "simulated"}, "spec": spec})
+        .to_string()
+}
+
+/// All objects of a cluster, as one `List`.
+pub fn manifests(world: &World, cluster: usize) -> String {
+    let mut items = Vec::new();
+    for (_, namespace) in world.unexported.iter().filter(|(at, _)| *at == cluster) {
+        let metadata = json!({"name": namespace, "labels": {"portolan.dev/export": "false"}});
+        items.push(json!({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata}));
+    }
+    for (_, service) in world.services.iter().filter(|(at, _)| *at == cluster) {
+        let (name, namespace) = split(service);
+        let pods = world.listed(service).filter(|(_, pod)| pod.locality.cluster == cluster);
+        let endpoints = Vec::from_iter(pods.map(|(address, pod)| {
+            let conditions = json!({"ready": pod.state != PodState::Unready});
+            json!({"addresses": [address], "zone": pod.locality.zone_name(), "conditions": conditions})
+        }));
+        items.extend(service_objects(name, namespace, &endpoints));
+        let Some(route) = world.route(cluster, service) else { continue };
+        let stable = if route.primary { format!("{name}-primary") } else { name.to_owned() };
+        if route.primary {
+            items.extend(service_objects(&stable, namespace, &endpoints));
+        }
+        items.extend(PORTS.map(|(port_name, port)| {
+            let backends = json!([
+                {"name": stable, "port": port, "weight": 100 - route.canary_percent},
+                {"name": format!("{name}-canary"), "port": port, "weight": route.canary_percent},
+            ]);
+            json!({
+                "apiVersion": "gateway.networking.k8s.io/v1",
+                "kind": "GRPCRoute",
+                "metadata": {"name": format!("{name}-{port_name}"), "namespace": namespace},
+                "spec": {
+                    "parentRefs": [{"group": "", "kind": "Service", "name": name, "port": port}],
+                    "rules": [{"backendRefs": backends}],
+                },
+            })
+        }));
+    }
+    json!({"apiVersion": "v1", "kind": "List", "items": items}).to_string()
+}
+
+fn service_objects(name: &str, namespace: &str, endpoints: &[Value]) -> [Value; 2] {
+    let ports = |offset: u16| PORTS.map(|(name, number)| json!({"name": name, "port": number + offset}));
+    let metadata = json!({"name": name, "namespace": namespace, "labels": {"kubernetes.io/service-name": name}});
+    [
+        json!({"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": {"ports": ports(0)}}),
+        json!({
+            "apiVersion": "discovery.k8s.io/v1",
+            "kind": "EndpointSlice",
+            "metadata": metadata,
+            "addressType": "IPv4",
+            "ports": ports(9000),
+            "endpoints": endpoints,
+        }),
+    ]
+}
+
+/// The namespace and name of the target's policy.
+pub fn policy_name(target: &Target) -> (&str, String) {
+    match target {
+        Target::Namespace(namespace) => (namespace, "default".to_owned()),
+        Target::Service(service) => (split(service).1, split(service).0.to_owned()),
+        Target::Port(service, port) => (split(service).1, format!("{}-{}", split(service).0, PORTS[*port].0)),
+    }
+}
+
+/// A TrafficPolicy. Its `timeout` in milliseconds is `tag`, by which the oracle recognizes this write.
+pub fn policy(target: &Target, policy: &Policy, tag: u64) -> Value {
+    let reference = match target {
+        Target::Namespace(namespace) => json!({"kind": "Namespace", "name": namespace}),
+        Target::Service(service) => json!({"kind": "Service", "name": split(service).0}),
+        Target::Port(service, port) => {
+            json!({"kind": "Service", "name": split(service).0, "sectionName": PORTS[*port].0})
+        }
+    };
+    let regions = Vec::from_iter(policy.allowed_regions.iter().map(|region| format!("r{region}")));
+    let locality = without_nulls(json!({
+        "allowedRegions": (!regions.is_empty()).then_some(regions),
+        "preference": policy.preference,
+        "failback": policy.quick_failback.then(|| json!({"holdDown": "2s", "ramp": "5s"})),
+    }));
+    let spec = without_nulls(json!({
+        "targetRefs": [reference],
+        "timeout": format!("{tag}ms"),
+        "stayWithin": policy.stay_within,
+        "capacity": policy.capacity.map(|rate| json!({"requestsPerSecond": rate})),
+        "locality": (locality != json!({})).then_some(locality),
+    }));
+    let (namespace, name) = policy_name(target);
+    let metadata = json!({"name": name, "namespace": namespace});
+    json!({"apiVersion": "portolan.dev/v1alpha1", "kind": "TrafficPolicy", "metadata": metadata, "spec": spec})
+}
+
+/// The `spec` of a Drain that is written at `now`. Its `reason` is `tag`, as a policy's timeout is.
+pub fn drain(drain: &Drain, now: Timestamp, tag: u64) -> Value {
+    let (field, value) = drain.scope.field();
+    let end = drain.seconds.filter(|_| !drain.local).map(|it| now + SignedDuration::from_secs(it.cast_signed()));
+    without_nulls(json!({
+        "scope": {field: value},
+        "services": drain.service.as_ref().map(|service| [service]),
+        "percent": drain.percent,
+        "reason": format!("{tag}ms"),
+        "over": "4s",
+        "restoreOver": "4s",
+        "endTime": end,
+    }))
+}
+
+fn without_nulls(mut object: Value) -> Value {
+    object.as_object_mut().unwrap().retain(|_, value| !value.is_null());
+    object
+}

@@ -1,0 +1,261 @@
+//! Draws a history from a seed. Each seed uses only some features, so that each pair of them meets often.
+
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom as _;
+use rand::{RngExt as _, SeedableRng as _};
+
+use crate::history::{
+    Call, Cluster, Drain, Event, History, Name, PORTS, PodState, Policy, Route, Scope, Step, Stop, Target, ZONES,
+    canary_of, split,
+};
+
+const SERVICES: [&str; 3] = ["cart.shop", "feed.shop", "pay.bank"];
+
+/// Draws the events of one feature. To add a feature, add a function here.
+type Feature = fn(&mut Draw) -> Vec<Event>;
+const FEATURES: [Feature; 14] = [
+    Draw::deployment,
+    Draw::pod_fault,
+    Draw::export,
+    Draw::route,
+    Draw::demand,
+    Draw::policy,
+    Draw::drain,
+    Draw::suspension,
+    Draw::rehearsal,
+    Draw::recovery,
+    Draw::topology,
+    Draw::restart,
+    Draw::network,
+    Draw::clock,
+];
+
+struct Draw {
+    rng: StdRng,
+    clusters: Vec<Cluster>,
+    services: &'static [&'static str],
+    calls: Vec<Call>,
+    drains: Vec<Drain>,
+    quick_failback: bool,
+}
+
+pub fn history(seed: u64) -> History {
+    let mut rng = StdRng::seed_from_u64(seed);
+    let count: usize = *[2, 2, 3, 3, 3, 3, 4, 4, 5, 6].choose(&mut rng).unwrap();
+    let (regions, voters) = (rng.random_range(2..=count.min(4)), if count > 2 && rng.random_bool(0.8) { 3 } else { 1 });
+    let cluster = |number: usize| {
+        let replicas = *[1, 1, 1, 1, 2, 3].choose(&mut rng).unwrap();
+        Cluster { region: number % regions, replicas, voter: number < voters }
+    };
+    let clusters = (0..count).map(cluster).collect();
+    let (services, quick_failback) = (&SERVICES[..rng.random_range(1..=SERVICES.len())], rng.random_bool(0.8));
+    let mut draw = Draw { rng, clusters, services, calls: Vec::new(), drains: Vec::new(), quick_failback };
+
+    let now = |event| Step { wait: 0, event };
+    let mut steps: Vec<Step> = draw.setup().into_iter().map(now).collect();
+    let count = draw.rng.random_range(2..=6);
+    let features: Vec<Feature> = FEATURES.sample(&mut draw.rng, count).copied().collect();
+    for _ in 0..draw.rng.random_range(4..=16) {
+        for event in draw.one_of(&features)(&mut draw) {
+            steps.push(Step { wait: draw.one_of(&[0, 0, 1, 1, 2, 5, 12]), event });
+        }
+        match draw.rng.random_range(0..10) {
+            0..3 => steps.push(now(Event::Settle)),
+            3 => steps.push(Step { wait: 10, event: Event::Heal }),
+            _ => {}
+        }
+    }
+    let renewed = Event::Renew { cluster: draw.one_of(&draw.calls.clone()).cluster };
+    steps.extend([Event::Settle, Event::Heal, Event::Settle, renewed].map(now));
+    History { seed, clusters: draw.clusters, steps }
+}
+
+impl Draw {
+    fn one_of<T: Clone>(&mut self, choices: &[T]) -> T {
+        choices.choose(&mut self.rng).unwrap().clone()
+    }
+
+    fn maybe<T>(&mut self, probability: f64, draw: impl FnOnce(&mut Self) -> T) -> Option<T> {
+        self.rng.random_bool(probability).then(|| draw(self))
+    }
+
+    /// A cluster, usually one that has a client.
+    fn cluster(&mut self) -> usize {
+        match self.calls.choose(&mut self.rng) {
+            Some(call) if self.rng.random() => call.cluster,
+            _ => self.rng.random_range(0..self.clusters.len()),
+        }
+    }
+
+    fn service(&mut self) -> String {
+        self.one_of(self.services).to_owned()
+    }
+
+    /// A service, or sometimes its canary.
+    fn workload(&mut self) -> String {
+        let service = self.service();
+        if self.rng.random_bool(0.2) { canary_of(&service) } else { service }
+    }
+
+    fn scope(&mut self) -> Scope {
+        let cluster = self.cluster();
+        let (region, zone) = (self.clusters[cluster].region, self.rng.random_range(0..ZONES.len()));
+        self.one_of(&[Scope::Region(region), Scope::Cluster(cluster), Scope::Zone(region, zone)])
+    }
+
+    fn setup(&mut self) -> Vec<Event> {
+        let mut events = Vec::new();
+        for service in self.services {
+            for cluster in 0..self.clusters.len() {
+                let (service, pods) = ((*service).to_owned(), self.rng.random_range(1..=3));
+                events.extend(self.maybe(0.85, |_| Event::Scale { service, cluster, pods }));
+            }
+        }
+        for _ in 0..self.rng.random_range(2..=4) {
+            events.push(self.new_client());
+        }
+        events.push(Event::Settle);
+        let mut namespaces: Vec<_> = self.services.iter().map(|service| split(service).1.to_owned()).collect();
+        namespaces.dedup();
+        for namespace in namespaces.into_iter().filter(|_| self.quick_failback) {
+            let policy = Some(Policy { quick_failback: true, ..Policy::default() });
+            events.push(Event::Policy { at: 0, target: Target::Namespace(namespace), policy });
+        }
+        events
+    }
+
+    fn new_client(&mut self) -> Event {
+        let call = Call {
+            cluster: self.cluster(),
+            zone: self.rng.random_range(0..ZONES.len()),
+            service: self.service(),
+            name: self.one_of(&[Name::Short, Name::Namespaced, Name::Namespaced, Name::Clusterset, Name::ClusterLocal]),
+            port: self.one_of(&[0, 0, 1]),
+        };
+        self.calls.push(call.clone());
+        Event::Call { client: self.calls.len() - 1, call, rate: self.one_of(&[50, 100, 200]) }
+    }
+
+    fn deployment(&mut self) -> Vec<Event> {
+        let (service, cluster) = (self.workload(), self.cluster());
+        vec![match self.rng.random_range(0..6) {
+            0 => Event::Delete { service, cluster },
+            1 | 2 => Event::Rollout { service, cluster },
+            _ => Event::Scale { service, cluster, pods: self.rng.random_range(0..=4) },
+        }]
+    }
+
+    fn pod_fault(&mut self) -> Vec<Event> {
+        let states = [PodState::Healthy, PodState::Unready, PodState::Unready, PodState::Refusing, PodState::Failing];
+        vec![Event::Pods { service: self.maybe(0.5, Self::workload), scope: self.scope(), state: self.one_of(&states) }]
+    }
+
+    fn export(&mut self) -> Vec<Event> {
+        let namespace = split(&self.service()).1.to_owned();
+        vec![Event::Export { namespace, cluster: self.cluster(), exported: self.rng.random_bool(0.4) }]
+    }
+
+    fn route(&mut self) -> Vec<Event> {
+        let (service, mut events) = (self.service(), Vec::new());
+        for cluster in 0..self.clusters.len() {
+            let pods = self.one_of(&[0, 1, 1, 1]);
+            events.extend(self.maybe(0.7, |_| Event::Scale { service: canary_of(&service), cluster, pods }));
+        }
+        let route = |it: &mut Self| Route { canary_percent: it.one_of(&[0, 10, 20, 40]), primary: it.rng.random() };
+        events.push(Event::Route { service, route: self.maybe(0.85, route) });
+        events
+    }
+
+    fn demand(&mut self) -> Vec<Event> {
+        if self.calls.len() < 6 && self.rng.random() {
+            return vec![self.new_client()];
+        }
+        let client = self.rng.random_range(0..self.calls.len());
+        vec![Event::Call { client, call: self.calls[client].clone(), rate: self.one_of(&[0, 50, 200, 600]) }]
+    }
+
+    fn policy(&mut self) -> Vec<Event> {
+        let (service, port) = (self.service(), self.rng.random_range(0..PORTS.len()));
+        let namespace = Target::Namespace(split(&service).1.to_owned());
+        let target = self.one_of(&[namespace, Target::Service(service.clone()), Target::Port(service, port)]);
+        let regions = |it: &mut Self| {
+            let mut regions = [it.cluster(), it.cluster()].map(|cluster| it.clusters[cluster].region).to_vec();
+            regions.dedup();
+            regions
+        };
+        let policy = |it: &mut Self| Policy {
+            stay_within: it.maybe(0.4, |it| it.one_of(&["Cluster", "Region", "Boundary"]).to_owned()),
+            allowed_regions: it.maybe(0.3, regions).unwrap_or_default(),
+            preference: it.maybe(0.2, |it| it.one_of(&["Region", "None"]).to_owned()),
+            capacity: it.maybe(0.2, |it| it.one_of(&[30, 100, 1000])),
+            quick_failback: it.quick_failback,
+        };
+        vec![Event::Policy { at: self.cluster(), target, policy: self.maybe(0.85, policy) }]
+    }
+
+    fn drain(&mut self) -> Vec<Event> {
+        let at = self.cluster();
+        if !self.drains.is_empty() && self.rng.random_bool(0.3) {
+            let Drain { scope, local, .. } = self.drains.remove(0);
+            return vec![Event::Undrain { at, scope, local }];
+        }
+        let drain = Drain {
+            scope: self.scope(),
+            service: self.maybe(0.3, Self::service),
+            percent: self.one_of(&[50, 100, 100, 100]),
+            local: self.rng.random_bool(0.25),
+            seconds: self.maybe(0.3, |it| it.one_of(&[15, 40, 90])),
+        };
+        self.drains.push(drain.clone());
+        vec![Event::Drain { at, drain }]
+    }
+
+    fn suspension(&mut self) -> Vec<Event> {
+        vec![Event::Suspend { at: self.cluster(), seconds: self.one_of(&[5, 30, 120]) }]
+    }
+
+    fn rehearsal(&mut self) -> Vec<Event> {
+        vec![Event::Rehearse { scope: self.scope(), lose: self.rng.random() }]
+    }
+
+    fn recovery(&mut self) -> Vec<Event> {
+        let at = self.cluster();
+        match self.rng.random_range(0..3) {
+            0 => vec![Event::Backup { at }],
+            1 => [vec![Event::Backup { at }], self.policy(), vec![Event::Restore { at: self.cluster() }]].concat(),
+            _ => {
+                let lose = |cluster| Event::Restart { cluster, replica: 0, how: Stop::Wiped, seconds: 40 };
+                let lost = (0..self.clusters.len()).filter(|it| self.clusters[*it].voter && *it != at).map(lose);
+                lost.chain([Event::Settle, Event::Recover { at }]).collect()
+            }
+        }
+    }
+
+    fn topology(&mut self) -> Vec<Event> {
+        let (version, first) = (self.rng.random_range(0..4), self.cluster());
+        let reached = self.rng.random_range(1..=self.clusters.len());
+        (0..reached).map(|n| Event::Topology { cluster: (first + n) % self.clusters.len(), version }).collect()
+    }
+
+    fn restart(&mut self) -> Vec<Event> {
+        let cluster = self.cluster();
+        let how = self.one_of(&[Stop::Kill, Stop::Kill, Stop::PowerCut, Stop::Wiped, Stop::Damaged, Stop::RolledBack]);
+        let replica = self.rng.random_range(0..self.clusters[cluster].replicas);
+        vec![Event::Restart { cluster, replica, how, seconds: self.one_of(&[1, 3, 10, 30, 90]) }]
+    }
+
+    fn network(&mut self) -> Vec<Event> {
+        let (from, count) = (self.cluster(), self.clusters.len());
+        let to = (from + self.rng.random_range(1..count)) % count;
+        let (one_way, pods) = (self.rng.random_bool(0.4), self.rng.random());
+        match self.rng.random_range(0..4) {
+            0 => vec![Event::SlowLink { between: [from, to], milliseconds: self.one_of(&[150, 400]) }],
+            1 => (0..count).filter(|to| *to != from).map(|to| Event::Partition { from, to, one_way, pods }).collect(),
+            _ => vec![Event::Partition { from, to, one_way, pods }],
+        }
+    }
+
+    fn clock(&mut self) -> Vec<Event> {
+        vec![Event::ClockStep { cluster: self.cluster(), seconds: self.one_of(&[-3600, -30, 30, 3600]) }]
+    }
+}

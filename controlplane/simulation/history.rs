@@ -1,0 +1,377 @@
+//! A history: a federation, and what happens to it. It is plain data, so it can be saved, shrunk and replayed.
+//!
+//! Every event is valid in every state. One that does not apply changes nothing, so shrinking may remove any step.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// The zones of every region end in these letters.
+pub const ZONES: [char; 2] = ['a', 'b'];
+/// The name and number of each port of every Service.
+pub const PORTS: [(&str, u16); 2] = [("grpc", 80), ("admin", 81)];
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct History {
+    pub seed: u64,
+    /// Cluster number `n` is named `cN`.
+    pub clusters: Vec<Cluster>,
+    pub steps: Vec<Step>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Cluster {
+    /// Region number `n` is named `rN`.
+    pub region: usize,
+    pub replicas: usize,
+    pub voter: bool,
+}
+
+/// An event, after `wait` seconds.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Step {
+    pub wait: u64,
+    pub event: Event,
+}
+
+/// Services are named `NAME.NAMESPACE`. `at` is the cluster whose admin API gets the request.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub enum Event {
+    /// Creates the Service if needed, and gives it this many pods in each zone.
+    Scale {
+        service: String,
+        cluster: usize,
+        pods: usize,
+    },
+    Rollout {
+        service: String,
+        cluster: usize,
+    },
+    Delete {
+        service: String,
+        cluster: usize,
+    },
+    /// Sets the state of the pods in a scope: of one service, or of all.
+    Pods {
+        service: Option<String>,
+        scope: Scope,
+        state: PodState,
+    },
+    Export {
+        namespace: String,
+        cluster: usize,
+        exported: bool,
+    },
+    /// Sets or removes the service's route in every cluster.
+    Route {
+        service: String,
+        route: Option<Route>,
+    },
+    /// Starts client number `client`, or changes its rate if it runs.
+    Call {
+        client: usize,
+        call: Call,
+        rate: u32,
+    },
+    Policy {
+        at: usize,
+        target: Target,
+        policy: Option<Policy>,
+    },
+    Drain {
+        at: usize,
+        drain: Drain,
+    },
+    Undrain {
+        at: usize,
+        scope: Scope,
+        local: bool,
+    },
+    Suspend {
+        at: usize,
+        seconds: u64,
+    },
+    /// Asks `what-if`, makes the change, and compares the prediction with what the clients then do.
+    Rehearse {
+        scope: Scope,
+        lose: bool,
+    },
+    Backup {
+        at: usize,
+    },
+    Restore {
+        at: usize,
+    },
+    Recover {
+        at: usize,
+    },
+    /// Gives one cluster another version of the topology, with other failover targets and boundaries.
+    Topology {
+        cluster: usize,
+        version: usize,
+    },
+    /// Stops a replica, and starts it again after `seconds`.
+    Restart {
+        cluster: usize,
+        replica: usize,
+        how: Stop,
+        seconds: u64,
+    },
+    Partition {
+        from: usize,
+        to: usize,
+        one_way: bool,
+        pods: bool,
+    },
+    SlowLink {
+        between: [usize; 2],
+        milliseconds: u64,
+    },
+    ClockStep {
+        cluster: usize,
+        seconds: i64,
+    },
+    /// Ends every fault, and gives all clusters the same topology.
+    Heal,
+    /// Waits until every invariant holds.
+    Settle,
+    /// Replaces a cluster's control plane with a new one, and compares what they serve.
+    Renew {
+        cluster: usize,
+    },
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Scope {
+    Region(usize),
+    Cluster(usize),
+    /// A region, and an index into [`ZONES`].
+    Zone(usize, usize),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PodState {
+    Healthy,
+    /// Refuses connections, and is listed as not ready.
+    Unready,
+    /// Refuses connections, but is listed as ready.
+    Refusing,
+    /// Is ready, and fails every call.
+    Failing,
+}
+
+/// A split between the stable pods and those of `NAME-canary`.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Route {
+    pub canary_percent: u32,
+    /// Whether the stable backend is `NAME-primary`, as Flagger has it, instead of the Service itself.
+    pub primary: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Call {
+    pub cluster: usize,
+    pub zone: usize,
+    pub service: String,
+    pub name: Name,
+    /// An index into [`PORTS`].
+    pub port: usize,
+}
+
+/// The form of the name that a client dials.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub enum Name {
+    Short,
+    Namespaced,
+    Clusterset,
+    ClusterLocal,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub enum Target {
+    Namespace(String),
+    Service(String),
+    Port(String, usize),
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Policy {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stay_within: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub allowed_regions: Vec<usize>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub preference: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub capacity: Option<u32>,
+    pub quick_failback: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Drain {
+    pub scope: Scope,
+    pub service: Option<String>,
+    pub percent: u32,
+    pub local: bool,
+    /// When it ends by itself.
+    pub seconds: Option<u64>,
+}
+
+/// How a replica stops. All but the first two are power cuts after which the disk has changed.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub enum Stop {
+    Kill,
+    PowerCut,
+    Wiped,
+    Damaged,
+    RolledBack,
+}
+
+/// One zone of one cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Locality {
+    pub region: usize,
+    pub cluster: usize,
+    pub zone: usize,
+}
+
+impl Locality {
+    pub fn zone_name(self) -> String {
+        format!("r{}-{}", self.region, ZONES[self.zone])
+    }
+
+    /// From the names of a zone and a cluster.
+    pub fn parse(zone: &str, cluster: &str) -> Option<Self> {
+        let (region, letter) = zone.strip_prefix('r')?.split_once('-')?;
+        let zone = ZONES.iter().position(|it| letter.starts_with(*it))?;
+        Some(Self { region: region.parse().ok()?, cluster: cluster.strip_prefix('c')?.parse().ok()?, zone })
+    }
+}
+
+impl fmt::Display for Locality {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/c{}", self.zone_name(), self.cluster)
+    }
+}
+
+impl Scope {
+    pub fn contains(self, locality: Locality) -> bool {
+        match self {
+            Self::Region(region) => locality.region == region,
+            Self::Cluster(cluster) => locality.cluster == cluster,
+            Self::Zone(region, zone) => (locality.region, locality.zone) == (region, zone),
+        }
+    }
+
+    /// The field of a Drain's `scope`, and its value.
+    pub fn field(self) -> (&'static str, String) {
+        match self {
+            Self::Region(region) => ("region", format!("r{region}")),
+            Self::Cluster(cluster) => ("cluster", format!("c{cluster}")),
+            Self::Zone(region, zone) => ("zone", Locality { region, cluster: 0, zone }.zone_name()),
+        }
+    }
+}
+
+impl fmt::Display for Scope {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (field, value) = self.field();
+        write!(f, "{field}={value}")
+    }
+}
+
+impl Call {
+    pub fn dialed(&self) -> String {
+        let (service, port) = (&self.service, PORTS[self.port].1);
+        match self.name {
+            Name::Short => format!("{}:{port}", split(service).0),
+            Name::Namespaced => format!("{service}:{port}"),
+            Name::Clusterset => format!("{service}.svc.clusterset.local:{port}"),
+            Name::ClusterLocal => format!("{service}.svc.cluster.local:{port}"),
+        }
+    }
+}
+
+/// The name and the namespace of a service.
+pub fn split(service: &str) -> (&str, &str) {
+    service.split_once('.').unwrap_or((service, "default"))
+}
+
+pub fn canary_of(service: &str) -> String {
+    let (name, namespace) = split(service);
+    format!("{name}-canary.{namespace}")
+}
+
+impl fmt::Display for Event {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let all = |service: &Option<String>| service.clone().unwrap_or_else(|| "all services".to_owned());
+        match self {
+            Self::Scale { service, cluster, pods } => write!(f, "c{cluster} scales {service} to {pods} per zone"),
+            Self::Rollout { service, cluster } => write!(f, "c{cluster} replaces the pods of {service}"),
+            Self::Delete { service, cluster } => write!(f, "c{cluster} deletes {service}"),
+            Self::Pods { service, scope, state } => write!(f, "pods of {} in {scope} turn {state:?}", all(service)),
+            Self::Export { namespace, cluster, exported: true } => write!(f, "c{cluster} exports {namespace}"),
+            Self::Export { namespace, cluster, .. } => write!(f, "c{cluster} stops exporting {namespace}"),
+            Self::Route { service, route: None } => write!(f, "the route of {service} is deleted"),
+            Self::Route { service, route: Some(Route { canary_percent, primary }) } => {
+                let stable = if *primary { "its primary" } else { "itself" };
+                write!(f, "a route of {service} sends {canary_percent}% to its canary, and the rest to {stable}")
+            }
+            Self::Call { client, call, rate } => {
+                let (zone, cluster) = (ZONES[call.zone], call.cluster);
+                write!(f, "client {client} in zone {zone} of c{cluster} calls {} {rate} times a second", call.dialed())
+            }
+            Self::Policy { at, target, policy: None } => write!(f, "at c{at}, the policy of {target:?} is deleted"),
+            Self::Policy { at, target, policy: Some(policy) } => {
+                write!(f, "at c{at}, {target:?} gets the policy {}", serde_json::json!(policy))
+            }
+            Self::Drain { at, drain: Drain { scope, service, percent, local, seconds } } => {
+                let local = if *local { " locally" } else { "" };
+                write!(f, "at c{at}, {scope} is drained{local} by {percent}% for {}", all(service))?;
+                seconds.map_or(Ok(()), |seconds| write!(f, ", for {seconds} s"))
+            }
+            Self::Undrain { at, scope, local: true } => write!(f, "at c{at}, the local drains of {scope} are ended"),
+            Self::Undrain { at, scope, .. } => write!(f, "at c{at}, the drains of {scope} are ended"),
+            Self::Suspend { at, seconds } => write!(f, "c{at} suspends path health for {seconds} s"),
+            Self::Rehearse { scope, lose: true } => write!(f, "what-if predicts the loss of {scope}, which follows"),
+            Self::Rehearse { scope, .. } => write!(f, "what-if predicts a drain of {scope}, which follows"),
+            Self::Backup { at } => write!(f, "at c{at}, policy is backed up"),
+            Self::Restore { at } => write!(f, "at c{at}, the last backup is restored"),
+            Self::Recover { at } => write!(f, "at c{at}, the quorum is recovered"),
+            Self::Topology { cluster, version } => write!(f, "c{cluster} gets version {version} of the topology"),
+            Self::Restart { cluster, replica, how, seconds } => {
+                write!(f, "replica c{cluster}-{replica} is down for {seconds} s ({how:?})")
+            }
+            Self::Partition { from, to, one_way, pods } => {
+                let what = if *pods { "all packets" } else { "the control plane's packets" };
+                write!(f, "{what} from c{from} to c{to}{} are dropped", if *one_way { "" } else { " and back" })
+            }
+            Self::SlowLink { between: [a, b], milliseconds } => write!(f, "c{a} to c{b} takes {milliseconds} ms"),
+            Self::ClockStep { cluster, seconds } => write!(f, "the clocks of c{cluster} are off by {seconds} s"),
+            Self::Heal => write!(f, "all faults end"),
+            Self::Settle => write!(f, "everything settles"),
+            Self::Renew { cluster } => write!(f, "the control plane of c{cluster} is replaced by a new one"),
+        }
+    }
+}
+
+impl fmt::Display for History {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (number, Cluster { region, replicas, voter }) in self.clusters.iter().enumerate() {
+            writeln!(
+                f,
+                "  c{number} is a {} in r{region}; replicas: {replicas}",
+                if *voter { "voter" } else { "learner" }
+            )?;
+        }
+        self.steps.iter().try_for_each(|Step { wait, event }| writeln!(f, "  +{wait:>3} s  {event}"))
+    }
+}

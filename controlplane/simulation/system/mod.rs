@@ -1,0 +1,244 @@
+//! The system under test: real control planes and model clients on turmoil's hosts, in simulated time.
+
+pub mod balancer;
+pub mod client;
+mod clock;
+mod disk;
+#[path = "../../tests/integration/fleet/lease.rs"]
+mod lease;
+mod net;
+pub mod replica;
+pub mod resources;
+#[path = "../../tests/integration/common/net.rs"]
+mod turmoil_net;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::{SignedDuration, Timestamp};
+use parking_lot::Mutex;
+use portolan_federation::certs;
+use portolan_federation::tls::Credentials;
+use portolan_topology::names::ClusterName;
+use portolan_topology::topology::Topology;
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
+
+use self::client::Client;
+use self::net::{Backends, ClusterNet};
+use self::replica::{Replica, Request, Response};
+use crate::documents;
+use crate::history::{Call, Event, History, Stop};
+use crate::world::World;
+
+const TICK: Duration = Duration::from_millis(20);
+
+pub struct System {
+    sim: turmoil::Sim<'static>,
+    pub world: Arc<Mutex<World>>,
+    /// By cluster.
+    pub replicas: Vec<Vec<Rc<Replica>>>,
+    pub clients: BTreeMap<usize, Rc<Client>>,
+    backends: Arc<Mutex<Backends>>,
+    began: Timestamp,
+    rng: StdRng,
+    folder: tempfile::TempDir,
+}
+
+impl System {
+    pub fn start(history: &History) -> Self {
+        let sim = turmoil::Builder::new()
+            .rng_seed(history.seed)
+            .simulation_duration(Duration::MAX)
+            .tick_duration(TICK)
+            .tcp_capacity(4096)
+            .build();
+        let (world, folder) = (World::new(&history.clusters), tempfile::tempdir().unwrap());
+        let (topology, began) =
+            (Topology::parse("topology", &documents::topology(&world, 0)).unwrap().0, Timestamp::now());
+        let certificates = folder.path().join("certificates");
+        certs::dev(&certificates, &topology, &[], began).unwrap();
+        let (world, rng) = (Arc::new(Mutex::new(world)), StdRng::seed_from_u64(history.seed));
+        let (replicas, clients, backends) = Default::default();
+        let mut this = Self { sim, world, replicas, clients, backends, began, rng, folder };
+        for (cluster, spec) in history.clusters.iter().enumerate() {
+            let folder = this.folder.path().join(cluster.to_string());
+            std::fs::create_dir_all(folder.join("manifests")).unwrap();
+            let files = certs::files_of(&certificates, &ClusterName::new(format!("c{cluster}")).unwrap());
+            let lease = Arc::new(lease::SimLease::default());
+            let replicas = (0..spec.replicas).map(|number| {
+                let replica = Rc::new(Replica {
+                    number,
+                    net: this.net(cluster),
+                    folder: folder.clone(),
+                    credentials: Arc::new(Credentials::from_files(&files).unwrap()),
+                    lease: lease.clone(),
+                    clock: Arc::default(),
+                    disk: disk::SimDisk::default(),
+                    seed: this.rng.random(),
+                    state: replica::State::default(),
+                });
+                let running = replica.clone();
+                this.sim.host(replica.host(), move || running.clone().run());
+                replica
+            });
+            let replicas = replicas.collect();
+            this.replicas.push(replicas);
+        }
+        this.write_files();
+        this
+    }
+
+    fn net(&self, cluster: usize) -> ClusterNet {
+        ClusterNet { cluster, world: self.world.clone(), backends: self.backends.clone() }
+    }
+
+    pub fn all_replicas(&self) -> impl Iterator<Item = &Rc<Replica>> {
+        self.replicas.iter().flatten()
+    }
+
+    /// The replica that serves `client`, unless it has stopped.
+    pub fn serving(&self, client: &Client) -> Option<&Rc<Replica>> {
+        Some(&self.replicas[client.call.cluster][client.replica.get()?]).filter(|replica| replica.state.ready.get())
+    }
+
+    pub fn has_faults(&self) -> bool {
+        self.world.lock().has_faults() || self.all_replicas().any(|replica| !replica.state.ready.get())
+    }
+
+    /// The true time of day.
+    pub fn wall(&self) -> Timestamp {
+        self.began + self.sim.elapsed()
+    }
+
+    /// Lets a second pass. Fails if a control plane has failed.
+    pub fn second(&mut self) -> Result<(), String> {
+        let (now, skews) = {
+            let world = self.world.lock();
+            (world.now, world.skews.clone())
+        };
+        let is_due = |replica: &&Rc<Replica>| replica.state.down.get().is_some_and(|(until, _)| until <= now);
+        for replica in Vec::from_iter(self.all_replicas().filter(is_due).cloned()) {
+            replica.state.down.set(None);
+            self.wire();
+            self.sim.bounce(replica.host());
+        }
+        let ready = |all: &Vec<Rc<Replica>>| all.iter().filter(|it| it.state.ready.get()).map(|it| it.number).collect();
+        self.backends.lock().ready = self.replicas.iter().map(ready).collect();
+        while self.sim.elapsed() < Duration::from_secs(now + 1) {
+            for replica in self.all_replicas() {
+                let skew = skews.get(&replica.net.cluster).copied().unwrap_or(0);
+                replica.clock.set(self.wall() + SignedDuration::from_secs(skew));
+            }
+            self.sim.step().map_err(|error| error.to_string())?;
+        }
+        self.world.lock().now += 1;
+        Ok(())
+    }
+
+    /// Carries out an event that needs no admin request.
+    pub fn apply(&mut self, event: &Event) {
+        self.world.lock().apply(event);
+        match event {
+            Event::Call { client, call, rate } => self.call(*client, call, *rate),
+            Event::Restart { cluster, replica, how, seconds } => self.stop(*cluster, *replica, *how, *seconds),
+            Event::Heal => {
+                self.all_replicas().for_each(|it| it.state.down.update(|down| down.map(|(_, off)| (0, off))));
+            }
+            _ => {}
+        }
+        self.write_files();
+        self.wire();
+    }
+
+    /// Sends an admin request, such as `GET status`, to a ready replica of `cluster`. The slot gets the response.
+    pub fn send(&mut self, cluster: usize, line: &str, body: &str) -> Option<Rc<RefCell<Option<Response>>>> {
+        let replica = self.backends.lock().next(cluster)?;
+        let response = Rc::new(RefCell::new(None));
+        let request = Request { line: line.to_owned(), body: body.to_owned(), response: response.clone() };
+        self.replicas[cluster][replica].state.requests.borrow().as_ref()?.send(request).ok()?;
+        Some(response)
+    }
+
+    /// Takes the volume snapshots that a later rollback returns to.
+    pub fn snapshot_disks(&self) {
+        self.all_replicas().for_each(|replica| _ = replica.state.snapshot.replace(replica.disk.durable()));
+    }
+
+    fn call(&mut self, number: usize, call: &Call, rate: u32) {
+        if let Some(client) = self.clients.get(&number) {
+            return client.rate.set(rate);
+        }
+        let client = Rc::new(Client {
+            number,
+            call: call.clone(),
+            locality: self.world.lock().locality(call.cluster, call.zone),
+            net: self.net(call.cluster),
+            rate: rate.into(),
+            backends: RefCell::default(),
+            replica: None.into(),
+            rng: StdRng::seed_from_u64(self.rng.random()).into(),
+        });
+        self.sim.client(format!("client-{number}"), client.clone().run());
+        self.clients.insert(number, client);
+    }
+
+    fn stop(&mut self, cluster: usize, replica: usize, how: Stop, seconds: u64) {
+        let replica = self.replicas[cluster][replica.min(self.replicas[cluster].len() - 1)].clone();
+        let (state, disk) = (&replica.state, &replica.disk);
+        state.down.set(Some((self.world.lock().now + seconds, how != Stop::Kill)));
+        // A machine without power is cut off first, so that it closes no connection.
+        self.wire();
+        self.sim.crash(replica.host());
+        state.ready.set(false);
+        state.shown.take();
+        state.requests.take();
+        match how {
+            Stop::Kill => {}
+            Stop::PowerCut => disk.replace(disk.durable()),
+            Stop::Wiped => disk.replace(disk::Contents::default()),
+            Stop::Damaged => disk.damage(),
+            Stop::RolledBack => disk.replace(state.snapshot.borrow().clone()),
+        }
+    }
+
+    /// Makes turmoil's links match the world.
+    fn wire(&self) {
+        let world = self.world.lock();
+        let replicas =
+            self.all_replicas().map(|it| (it.host(), it.net.cluster, it.state.down.get().is_some_and(|it| it.1)));
+        let clients = self.clients.values().map(|it| (format!("client-{}", it.number), it.call.cluster, false));
+        let hosts = Vec::from_iter(replicas.chain(clients));
+        for (from, source, is_off) in &hosts {
+            for (to, destination, other_is_off) in hosts.iter().filter(|(to, ..)| to != from) {
+                let (from, to) = (from.as_str(), to.as_str());
+                if *is_off || *other_is_off || world.partitions.contains_key(&(*source, *destination)) {
+                    self.sim.partition_oneway(from, to);
+                } else {
+                    self.sim.repair_oneway(from, to);
+                }
+                let slow = [[*source, *destination], [*destination, *source]].map(|it| world.slow_links.get(&it));
+                self.sim.set_link_latency(from, to, Duration::from_millis(*slow[0].or(slow[1]).unwrap_or(&10)));
+            }
+        }
+    }
+
+    fn write_files(&self) {
+        let replace = |file: &Path, text: String| {
+            if std::fs::read_to_string(file).ok().as_ref() != Some(&text) {
+                std::fs::write(file.with_extension("new"), text).unwrap();
+                std::fs::rename(file.with_extension("new"), file).unwrap();
+            }
+        };
+        let world = self.world.lock();
+        for (cluster, replicas) in self.replicas.iter().enumerate() {
+            let folder = &replicas[0].folder;
+            replace(&folder.join("topology.json"), documents::topology(&world, world.topologies[cluster]));
+            replace(&folder.join("manifests/all.json"), documents::manifests(&world, cluster));
+        }
+    }
+}

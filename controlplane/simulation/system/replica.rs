@@ -1,0 +1,150 @@
+//! One control plane replica on its own host, started as `portolan serve` starts it, and read through its admin API.
+
+use std::cell::{Cell, RefCell};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::{BodyExt as _, Full};
+use hyper_util::rt::TokioIo;
+use portolan_controlplane::config::{Config, SourceFrom, TopologyFrom, XdsPort};
+use portolan_controlplane::publishing::PublisherFrom;
+use portolan_federation::PeerPort;
+use portolan_federation::disk::Disk as _;
+use portolan_federation::tls::Credentials;
+use portolan_topology::names::{ClusterName, NodeName};
+use rand::SeedableRng as _;
+use rand::rngs::StdRng;
+use serde_json::Value;
+use tokio::sync::mpsc;
+
+use super::clock::WallClock;
+use super::disk::{Contents, SimDisk};
+use super::lease::SimLease;
+use super::net::{ClusterNet, host};
+
+pub const XDS_PORT: u16 = 7444;
+const ADMIN_PORT: u16 = 7480;
+
+/// The HTTP status and the body of an admin response.
+pub type Response = (u16, Value);
+
+pub struct Request {
+    pub line: String,
+    pub body: String,
+    pub response: Rc<RefCell<Option<Response>>>,
+}
+
+/// What a replica last showed to an operator.
+pub struct Shown {
+    pub status: Value,
+    pub policies: Value,
+    pub repairs: u64,
+}
+
+pub struct Replica {
+    pub number: usize,
+    pub net: ClusterNet,
+    /// Holds the cluster's `topology.json` and `manifests`.
+    pub folder: PathBuf,
+    pub credentials: Arc<Credentials>,
+    pub lease: Arc<SimLease>,
+    pub clock: Arc<WallClock>,
+    pub disk: SimDisk,
+    pub seed: u64,
+    pub state: State,
+}
+
+#[derive(Default)]
+pub struct State {
+    starts: Cell<u64>,
+    /// A volume snapshot that the disk can be rolled back to.
+    pub snapshot: RefCell<Contents>,
+    /// When a stopped replica starts again, and whether its machine is off until then.
+    pub down: Cell<Option<(u64, bool)>>,
+    pub ready: Cell<bool>,
+    pub shown: RefCell<Option<Rc<Shown>>>,
+    pub requests: RefCell<Option<mpsc::UnboundedSender<Request>>>,
+}
+
+impl Replica {
+    pub fn host(&self) -> String {
+        host(self.net.cluster, self.number)
+    }
+
+    fn config(&self) -> Config {
+        let at = |port| SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), port);
+        let (cluster, node) = (self.net.cluster, NodeName::new(self.host()).unwrap());
+        let replicas = self.net.world.lock().clusters[cluster].replicas;
+        let hosts = (0..replicas).filter(|_| replicas > 1).map(|replica| host(cluster, replica));
+        Config {
+            cluster: ClusterName::new(format!("c{cluster}")).unwrap(),
+            nodes: hosts.map(|host| (NodeName::new(&host).unwrap(), format!("{host}:7443"))).collect(),
+            publisher: match replicas {
+                1 => PublisherFrom::Always,
+                _ => self.lease.clone().claim(node.clone(), self.state.starts.get()),
+            },
+            node,
+            topology: TopologyFrom::File(self.folder.join("topology.json")),
+            source: SourceFrom::Files(self.folder.join("manifests")),
+            credentials: self.credentials.clone(),
+            peers: PeerPort::At(at(7443)),
+            xds: XdsPort { address: at(XDS_PORT), tls: None },
+            plaintext: None,
+            admin: at(ADMIN_PORT),
+            metrics: at(7481),
+        }
+    }
+
+    /// Runs the control plane until its host crashes. Returns only if it fails.
+    pub async fn run(self: Rc<Self>) -> turmoil::Result {
+        self.clock.install();
+        self.state.starts.update(|starts| starts + 1);
+        // A voter with a damaged store refuses to start, and the manual says to move the store away.
+        if self.net.world.lock().clusters[self.net.cluster].voter && self.disk.open_store().is_err() {
+            self.disk.set_store_aside()?;
+        }
+        let (net, disk) = (Arc::new(self.net.clone()), Arc::new(self.disk.clone()));
+        let rng = StdRng::seed_from_u64(self.seed.wrapping_add(self.state.starts.get()));
+        let running = portolan_controlplane::start(self.config(), net, disk, rng).await?;
+        let (catalog, readiness) = (running.catalog().clone(), running.readiness().clone());
+        let (sender, mut requests) = mpsc::unbounded_channel::<Request>();
+        self.state.requests.replace(Some(sender));
+        tokio::task::spawn_local(async move {
+            while let Some(Request { line, body, response }) = requests.recv().await {
+                tokio::task::spawn_local(async move { response.replace(send(&line, body).await.ok()) });
+            }
+        });
+        let observe = async {
+            readiness.wait().await;
+            self.state.ready.set(true);
+            let mut second = tokio::time::interval(Duration::from_secs(1));
+            loop {
+                second.tick().await;
+                let get = |line| send(line, String::new());
+                let ((_, status), (_, policies)) = tokio::try_join!(get("GET status"), get("GET policies"))?;
+                let repairs = catalog.reconciliation_repairs();
+                self.state.shown.replace(Some(Rc::new(Shown { status, policies, repairs })));
+            }
+        };
+        tokio::select! {
+            failure = running.run_until(std::future::pending()) => Ok(failure?),
+            failure = observe => failure,
+        }
+    }
+}
+
+/// Sends a request to the admin port of the calling host, as through a port-forward.
+async fn send(line: &str, body: String) -> turmoil::Result<Response> {
+    let (method, path) = line.split_once(' ').unwrap();
+    let request = hyper::Request::builder().method(method).uri(format!("/api/v1/{path}")).header("host", "localhost");
+    let stream = turmoil::net::TcpStream::connect((Ipv4Addr::LOCALHOST, ADMIN_PORT)).await?;
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+    tokio::spawn(connection);
+    let (head, body) = sender.send_request(request.body(Full::new(Bytes::from(body)))?).await?.into_parts();
+    let body = body.collect().await?.to_bytes();
+    Ok((head.status.as_u16(), serde_json::from_slice(&body).unwrap_or_else(|_| String::from_utf8_lossy(&body).into())))
+}

@@ -1,0 +1,161 @@
+//! The xDS resources of one channel, as a gRPC library keeps them. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use envoy_types::pb::envoy::config::cluster::v3::Cluster;
+use envoy_types::pb::envoy::config::core::v3::address::Address;
+use envoy_types::pb::envoy::config::core::v3::{HealthStatus, Locality as XdsLocality};
+use envoy_types::pb::envoy::config::endpoint::v3::lb_endpoint::HostIdentifier;
+use envoy_types::pb::envoy::config::endpoint::v3::{ClusterLoadAssignment, LbEndpoint};
+use envoy_types::pb::envoy::config::listener::v3::Listener;
+use envoy_types::pb::envoy::config::route::v3::RouteConfiguration;
+use envoy_types::pb::envoy::config::route::v3::route::Action;
+use envoy_types::pb::envoy::config::route::v3::route_action::ClusterSpecifier;
+use envoy_types::pb::envoy::extensions::filters::network::http_connection_manager::v3::HttpConnectionManager;
+use envoy_types::pb::envoy::extensions::filters::network::http_connection_manager::v3::http_connection_manager::RouteSpecifier;
+use envoy_types::pb::envoy::service::discovery::v3::DiscoveryResponse;
+use prost::Message;
+
+use crate::history::Locality;
+
+pub const TYPES: [&str; 4] = [
+    "type.googleapis.com/envoy.config.listener.v3.Listener",
+    "type.googleapis.com/envoy.config.route.v3.RouteConfiguration",
+    "type.googleapis.com/envoy.config.cluster.v3.Cluster",
+    "type.googleapis.com/envoy.config.endpoint.v3.ClusterLoadAssignment",
+];
+
+/// One cluster of a route.
+#[derive(Debug, Clone)]
+pub struct Backend {
+    pub share: f64,
+    pub cluster: String,
+    pub eds_name: String,
+    pub groups: Vec<Group>,
+}
+
+/// One locality of an assignment.
+#[derive(Debug, Clone)]
+pub struct Group {
+    pub name: XdsLocality,
+    pub locality: Locality,
+    pub priority: u32,
+    pub weight: f64,
+    pub healthy: Vec<IpAddr>,
+}
+
+#[derive(Default)]
+pub struct Resources {
+    listener: Option<RouteSpecifier>,
+    routes: BTreeMap<String, RouteConfiguration>,
+    /// The name of each cluster's assignment. `None` if the cluster was deleted.
+    clusters: BTreeMap<String, Option<String>>,
+    assignments: BTreeMap<String, Vec<Group>>,
+}
+
+impl Resources {
+    pub fn accept(&mut self, response: &DiscoveryResponse) {
+        fn decoded<M: Message + Default>(response: &DiscoveryResponse) -> impl Iterator<Item = M> {
+            response.resources.iter().map(|any| M::decode(&*any.value).unwrap())
+        }
+        match TYPES.iter().position(|it| *it == response.type_url).unwrap() {
+            0 => {
+                let manager = decoded::<Listener>(response).find_map(|it| it.api_listener?.api_listener);
+                let routes =
+                    manager.and_then(|any| HttpConnectionManager::decode(&*any.value).unwrap().route_specifier);
+                let deleted =
+                    self.listener.is_some().then(|| RouteSpecifier::RouteConfig(RouteConfiguration::default()));
+                self.listener = routes.or(deleted);
+            }
+            1 => self.routes.extend(decoded::<RouteConfiguration>(response).map(|it| (it.name.clone(), it))),
+            2 => {
+                self.clusters.values_mut().for_each(|cluster| *cluster = None);
+                for cluster in decoded::<Cluster>(response) {
+                    let name = Some(cluster.eds_cluster_config.unwrap().service_name).filter(|name| !name.is_empty());
+                    self.clusters.insert(cluster.name.clone(), name.or(Some(cluster.name)));
+                }
+            }
+            _ => self.assignments.extend(decoded(response).map(groups)),
+        }
+    }
+
+    /// The names to subscribe to, by index into [`TYPES`]. Forgets all other resources.
+    pub fn subscriptions(&mut self, dialed: &str) -> [BTreeSet<String>; 4] {
+        let routes: BTreeSet<_> = match &self.listener {
+            Some(RouteSpecifier::Rds(rds)) => [rds.route_config_name.clone()].into(),
+            _ => BTreeSet::new(),
+        };
+        let clusters: BTreeSet<_> = self.split().into_iter().flatten().map(|(name, _)| name).collect();
+        self.routes.retain(|name, _| routes.contains(name));
+        self.clusters.retain(|name, _| clusters.contains(name));
+        let assignments: BTreeSet<_> = self.clusters.values().flatten().cloned().collect();
+        self.assignments.retain(|name, _| assignments.contains(name));
+        [[dialed.to_owned()].into(), routes, clusters, assignments]
+    }
+
+    /// The backends of calls, or `None` while a resource is missing. gRPC keeps its last configuration until then.
+    pub fn backends(&self) -> Option<Vec<Backend>> {
+        let split = self.split()?;
+        let sum: u32 = split.iter().map(|(_, weight)| weight).sum();
+        let backend = |(cluster, weight): (String, u32)| {
+            let eds_name = self.clusters.get(&cluster)?.clone();
+            let groups = eds_name.as_ref().map_or(Some(Vec::new()), |name| self.assignments.get(name).cloned())?;
+            let share = f64::from(weight) / f64::from(sum);
+            Some(Backend { share, cluster, eds_name: eds_name.unwrap_or_default(), groups })
+        };
+        split.into_iter().map(backend).collect()
+    }
+
+    /// The clusters of the route, with their weights. Histories have only routes that match every call.
+    fn split(&self) -> Option<Vec<(String, u32)>> {
+        let routes = match self.listener.as_ref()? {
+            RouteSpecifier::Rds(rds) => self.routes.get(&rds.route_config_name)?,
+            RouteSpecifier::RouteConfig(routes) => routes,
+            RouteSpecifier::ScopedRoutes(_) => panic!("gRPC rejects scoped routes"),
+        };
+        let route = routes.virtual_hosts.iter().flat_map(|host| &host.routes).next();
+        let Some(Action::Route(action)) = route.and_then(|route| route.action.as_ref()) else {
+            return Some(Vec::new());
+        };
+        let mut split = match action.cluster_specifier.as_ref()? {
+            ClusterSpecifier::Cluster(name) => vec![(name.clone(), 1)],
+            ClusterSpecifier::WeightedClusters(weighted) => {
+                weighted.clusters.iter().map(|it| (it.name.clone(), it.weight.map_or(0, |it| it.value))).collect()
+            }
+            other => panic!("gRPC rejects {other:?}"),
+        };
+        split.retain(|(_, weight)| *weight > 0);
+        Some(split)
+    }
+}
+
+/// Panics at an assignment that gRPC would NACK.
+fn groups(assignment: ClusterLoadAssignment) -> (String, Vec<Group>) {
+    let groups = Vec::from_iter(assignment.endpoints.iter().map(|group| {
+        let name = group.locality.clone().unwrap();
+        let healthy = group.lb_endpoints.iter().filter(|endpoint| endpoint.health_status() == HealthStatus::Healthy);
+        Group {
+            locality: Locality::parse(&name.zone, &name.sub_zone).unwrap_or_else(|| panic!("no such {name:?}")),
+            name,
+            priority: group.priority,
+            weight: group.load_balancing_weight.map_or(0.0, |weight| weight.value.into()),
+            healthy: healthy.map(address).collect(),
+        }
+    }));
+    let addresses = Vec::from_iter(assignment.endpoints.iter().flat_map(|group| &group.lb_endpoints).map(address));
+    let priorities = BTreeSet::from_iter(groups.iter().map(|group| group.priority));
+    let is_valid = BTreeSet::from_iter(&addresses).len() == addresses.len()
+        && BTreeSet::from_iter(groups.iter().map(|group| group.locality)).len() == groups.len()
+        && (0..).zip(priorities).all(|(index, priority)| index == priority);
+    assert!(is_valid, "{} repeats an address or a locality, or skips a priority: {groups:?}", assignment.cluster_name);
+    (assignment.cluster_name, groups)
+}
+
+fn address(endpoint: &LbEndpoint) -> IpAddr {
+    let Some(HostIdentifier::Endpoint(endpoint)) = &endpoint.host_identifier else { panic!("{endpoint:?}") };
+    match endpoint.address.as_ref().and_then(|address| address.address.as_ref()) {
+        Some(Address::SocketAddress(socket)) => socket.address.parse().unwrap(),
+        _ => panic!("{endpoint:?}"),
+    }
+}

@@ -1,0 +1,155 @@
+//! What is true outside the control planes: pods, manifests and the network between clusters. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr};
+
+use crate::history::{Cluster, Event, Locality, PodState, Route, ZONES};
+
+/// A replaced pod serves for this many more seconds, as with a `preStop` hook.
+const GRACE: u64 = 5;
+
+#[derive(Debug, Clone)]
+pub struct Pod {
+    pub service: String,
+    pub locality: Locality,
+    pub state: PodState,
+    /// When it was removed from its EndpointSlice.
+    pub removed: Option<u64>,
+}
+
+#[derive(Debug, Default)]
+pub struct World {
+    /// Seconds since the start.
+    pub now: u64,
+    pub clusters: Vec<Cluster>,
+    /// The Services of each cluster.
+    pub services: BTreeSet<(usize, String)>,
+    pub pods: BTreeMap<IpAddr, Pod>,
+    pub unexported: BTreeSet<(usize, String)>,
+    pub routes: BTreeMap<String, Route>,
+    /// The version of each cluster's topology.
+    pub topologies: Vec<usize>,
+    /// Each direction in which control planes' packets are dropped, and whether those of pods are too.
+    pub partitions: BTreeMap<(usize, usize), bool>,
+    pub slow_links: BTreeMap<[usize; 2], u64>,
+    /// By how many seconds each cluster's clocks are off.
+    pub skews: BTreeMap<usize, i64>,
+    addresses: u32,
+}
+
+impl World {
+    pub fn new(clusters: &[Cluster]) -> Self {
+        Self { clusters: clusters.to_vec(), topologies: vec![0; clusters.len()], ..Self::default() }
+    }
+
+    pub fn regions(&self) -> usize {
+        self.clusters.iter().map(|cluster| cluster.region + 1).max().unwrap_or(0)
+    }
+
+    pub fn locality(&self, cluster: usize, zone: usize) -> Locality {
+        Locality { region: self.clusters[cluster].region, cluster, zone }
+    }
+
+    pub fn localities(&self) -> impl Iterator<Item = Locality> {
+        (0..self.clusters.len()).flat_map(move |cluster| (0..ZONES.len()).map(move |zone| self.locality(cluster, zone)))
+    }
+
+    /// The failover targets of `region` in a version of the topology, with their weights.
+    pub fn failover(&self, version: usize, region: usize) -> Vec<(usize, u32)> {
+        let others = (1..self.regions()).map(|distance| (region + distance) % self.regions());
+        others.zip([&[70, 30][..], &[1], &[20, 80], &[]][version].iter().copied()).collect()
+    }
+
+    /// The boundary of `region` in a version of the topology.
+    pub fn boundary(version: usize, region: usize) -> usize {
+        if version.is_multiple_of(2) { region / 2 } else { region % 2 }
+    }
+
+    /// The pods that the EndpointSlices of `service` list, in all clusters.
+    pub fn listed<'a>(&'a self, service: &'a str) -> impl Iterator<Item = (&'a IpAddr, &'a Pod)> {
+        self.pods.iter().filter(move |(_, pod)| pod.service == service && pod.removed.is_none())
+    }
+
+    /// The route that clients of `service` in `cluster` follow. A route needs its parent Service.
+    pub fn route(&self, cluster: usize, service: &str) -> Option<Route> {
+        self.routes.get(service).copied().filter(|_| self.services.contains(&(cluster, service.to_owned())))
+    }
+
+    /// Whether programs in cluster `from` can exchange packets with the pods of `to`.
+    pub fn reaches_pods(&self, from: usize, to: usize) -> bool {
+        [(from, to), (to, from)].iter().all(|pair| self.partitions.get(pair) != Some(&true))
+    }
+
+    /// Whether the control planes of two clusters can exchange packets.
+    pub fn are_linked(&self, a: usize, b: usize) -> bool {
+        !self.partitions.contains_key(&(a, b)) && !self.partitions.contains_key(&(b, a))
+    }
+
+    /// The pod at `address`, if it accepts connections.
+    pub fn listening(&self, address: IpAddr) -> Option<&Pod> {
+        let pod = self.pods.get(&address).filter(|pod| pod.removed.is_none_or(|at| self.now < at + GRACE))?;
+        matches!(pod.state, PodState::Healthy | PodState::Failing).then_some(pod)
+    }
+
+    pub fn has_faults(&self) -> bool {
+        !(self.partitions.is_empty() && self.slow_links.is_empty() && self.skews.is_empty())
+            || self.topologies.iter().any(|version| *version != self.topologies[0])
+            || self.pods.values().any(|pod| pod.removed.is_none() && pod.state != PodState::Healthy)
+    }
+
+    pub fn apply(&mut self, event: &Event) {
+        match event.clone() {
+            Event::Scale { service, cluster, pods } => {
+                self.services.insert((cluster, service.clone()));
+                self.scale(&service, cluster, pods);
+            }
+            Event::Rollout { service, cluster } => {
+                let pods = self.listed(&service).filter(|(_, pod)| pod.locality.cluster == cluster).count();
+                self.scale(&service, cluster, 0);
+                self.scale(&service, cluster, pods / ZONES.len());
+            }
+            Event::Delete { service, cluster } => {
+                self.scale(&service, cluster, 0);
+                self.services.remove(&(cluster, service));
+            }
+            Event::Pods { service, scope, state } => {
+                let chosen = |pod: &&mut Pod| service.as_ref().is_none_or(|it| *it == pod.service);
+                let pods = self.pods.values_mut().filter(chosen).filter(|pod| scope.contains(pod.locality));
+                pods.for_each(|pod| pod.state = state);
+            }
+            Event::Export { namespace, cluster, exported: true } => _ = self.unexported.remove(&(cluster, namespace)),
+            Event::Export { namespace, cluster, .. } => _ = self.unexported.insert((cluster, namespace)),
+            Event::Route { service, route: Some(route) } => _ = self.routes.insert(service, route),
+            Event::Route { service, .. } => _ = self.routes.remove(&service),
+            Event::Topology { cluster, version } => self.topologies[cluster] = version,
+            Event::Partition { from, to, one_way, pods } => {
+                self.partitions.insert((from, to), pods);
+                self.partitions.extend((!one_way).then_some(((to, from), pods)));
+            }
+            Event::SlowLink { between, milliseconds } => _ = self.slow_links.insert(between, milliseconds),
+            Event::ClockStep { cluster, seconds } => _ = self.skews.insert(cluster, seconds),
+            Event::Heal => {
+                self.pods.values_mut().for_each(|pod| pod.state = PodState::Healthy);
+                self.topologies = vec![self.topologies[0]; self.clusters.len()];
+                (self.partitions, self.slow_links, self.skews) = Default::default();
+            }
+            _ => {}
+        }
+    }
+
+    fn scale(&mut self, service: &str, cluster: usize, pods: usize) {
+        for zone in 0..ZONES.len() {
+            let locality = self.locality(cluster, zone);
+            let here = self.listed(service).filter(|(_, pod)| pod.locality == locality);
+            let here: Vec<IpAddr> = here.map(|(address, _)| *address).collect();
+            for address in here.iter().skip(pods) {
+                self.pods.get_mut(address).unwrap().removed = Some(self.now);
+            }
+            for _ in here.len()..pods {
+                self.addresses += 1;
+                let pod = Pod { service: service.to_owned(), locality, state: PodState::Healthy, removed: None };
+                self.pods.insert(Ipv4Addr::from(0x0a00_0000 + self.addresses).into(), pod);
+            }
+        }
+    }
+}
