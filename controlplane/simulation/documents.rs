@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
-use crate::history::{Drain, PORTS, PodState, Policy, Target, ZONES, split};
+use crate::history::{Drain, PORTS, Policy, Target, ZONES, split};
 use crate::world::World;
 
 pub fn topology(world: &World, version: usize) -> String {
@@ -39,7 +39,7 @@ pub fn manifests(world: &World, cluster: usize) -> String {
         let (name, namespace) = split(service);
         let pods = world.listed(service).filter(|(_, pod)| pod.locality.cluster == cluster);
         let endpoints = Vec::from_iter(pods.map(|(address, pod)| {
-            let conditions = json!({"ready": pod.state != PodState::Unready});
+            let conditions = json!({"ready": pod.state.is_ready()});
             json!({"addresses": [address], "zone": pod.locality.zone_name(), "conditions": conditions})
         }));
         items.extend(service_objects(name, namespace, &endpoints));

@@ -138,9 +138,10 @@ impl Draw {
 
     fn deployment(&mut self) -> Vec<Event> {
         let (service, cluster) = (self.workload(), self.cluster());
-        vec![match self.rng.random_range(0..6) {
+        vec![match self.rng.random_range(0..8) {
             0 => Event::Delete { service, cluster },
             1 | 2 => Event::Rollout { service, cluster },
+            3 | 4 => Event::Surge { service, cluster, pods: self.one_of(&[1, 6]) },
             _ => Event::Scale { service, cluster, pods: self.rng.random_range(0..=4) },
         }]
     }
@@ -199,6 +200,13 @@ impl Draw {
             let Drain { scope, local, .. } = self.drains.remove(0);
             return vec![Event::Undrain { at, scope, local }];
         }
+        if self.rng.random_bool(0.2) {
+            return vec![Event::Drains(vec![(at, self.new_drain()), (self.cluster(), self.new_drain())])];
+        }
+        vec![Event::Drain { at, drain: self.new_drain() }]
+    }
+
+    fn new_drain(&mut self) -> Drain {
         let drain = Drain {
             scope: self.scope(),
             service: self.maybe(0.3, Self::service),
@@ -207,7 +215,7 @@ impl Draw {
             seconds: self.maybe(0.3, |it| it.one_of(&[15, 40, 90])),
         };
         self.drains.push(drain.clone());
-        vec![Event::Drain { at, drain }]
+        drain
     }
 
     fn suspension(&mut self) -> Vec<Event> {

@@ -51,6 +51,12 @@ pub enum Event {
         service: String,
         cluster: usize,
     },
+    /// Adds this many pods to each zone that has some. They are starting until their state is set, or all faults end.
+    Surge {
+        service: String,
+        cluster: usize,
+        pods: usize,
+    },
     Delete {
         service: String,
         cluster: usize,
@@ -86,6 +92,8 @@ pub enum Event {
         at: usize,
         drain: Drain,
     },
+    /// Requests drains at several clusters at the same moment.
+    Drains(Vec<(usize, Drain)>),
     Undrain {
         at: usize,
         scope: Scope,
@@ -162,6 +170,15 @@ pub enum PodState {
     Refusing,
     /// Is ready, and fails every call.
     Failing,
+    /// Has never been ready.
+    Starting,
+}
+
+impl PodState {
+    /// Whether its EndpointSlice lists it as ready.
+    pub fn is_ready(self) -> bool {
+        !matches!(self, Self::Unready | Self::Starting)
+    }
 }
 
 /// A split between the stable pods and those of `NAME-canary`.
@@ -316,6 +333,7 @@ impl fmt::Display for Event {
         match self {
             Self::Scale { service, cluster, pods } => write!(f, "c{cluster} scales {service} to {pods} per zone"),
             Self::Rollout { service, cluster } => write!(f, "c{cluster} replaces the pods of {service}"),
+            Self::Surge { service, cluster, pods } => write!(f, "c{cluster} starts {pods} more of {service} per zone"),
             Self::Delete { service, cluster } => write!(f, "c{cluster} deletes {service}"),
             Self::Pods { service, scope, state } => write!(f, "pods of {} in {scope} turn {state:?}", all(service)),
             Self::Export { namespace, cluster, exported: true } => write!(f, "c{cluster} exports {namespace}"),
@@ -337,6 +355,10 @@ impl fmt::Display for Event {
                 let local = if *local { " locally" } else { "" };
                 write!(f, "at c{at}, {scope} is drained{local} by {percent}% for {}", all(service))?;
                 seconds.map_or(Ok(()), |seconds| write!(f, ", for {seconds} s"))
+            }
+            Self::Drains(drains) => {
+                let each = drains.iter().cloned().map(|(at, drain)| Self::Drain { at, drain }.to_string());
+                write!(f, "at once: {}", Vec::from_iter(each).join("; "))
             }
             Self::Undrain { at, scope, local: true } => write!(f, "at c{at}, the local drains of {scope} are ended"),
             Self::Undrain { at, scope, .. } => write!(f, "at c{at}, the drains of {scope} are ended"),

@@ -112,6 +112,13 @@ impl Run {
         match event {
             Event::Policy { at, target, policy } => self.write_policy(*at, target, policy.as_ref())?,
             Event::Drain { at, drain } => _ = self.drain(*at, drain)?,
+            Event::Drains(drains) => {
+                // Nothing depends on the answers.
+                for (at, drain) in drains {
+                    let (line, body) = self.drain_request(drain);
+                    self.system.send(*at, &line, &body);
+                }
+            }
             Event::Undrain { at, scope, local } => {
                 self.request(*at, &format!("DELETE {}drains/{scope}", if *local { "overrides/" } else { "" }), "")?;
             }
@@ -183,9 +190,14 @@ impl Run {
 
     /// Returns whether the drain was accepted.
     pub fn drain(&mut self, at: usize, drain: &Drain) -> Result<bool, Violation> {
-        let spec = documents::drain(drain, self.system.wall(), self.tag());
+        let (line, body) = self.drain_request(drain);
+        Ok(self.ok(at, &line, &body)?.is_some())
+    }
+
+    fn drain_request(&mut self, drain: &Drain) -> (String, String) {
         let local = format!("POST overrides/drains?duration={}s", drain.seconds.unwrap_or(120));
-        Ok(self.ok(at, if drain.local { &local } else { "POST drains" }, &spec.to_string())?.is_some())
+        let line = if drain.local { local } else { "POST drains".to_owned() };
+        (line, documents::drain(drain, self.system.wall(), self.tag()).to_string())
     }
 
     fn restore(&mut self, at: usize) -> Result<(), Violation> {

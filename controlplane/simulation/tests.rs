@@ -20,7 +20,7 @@ fn saved_histories_hold() {
 
 #[test]
 fn random_histories_hold() {
-    for seed in 0..2 {
+    for seed in 1..3 {
         holds(&format!("seed {seed}"), &generate::history(seed));
     }
 }

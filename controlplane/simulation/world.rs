@@ -70,6 +70,11 @@ impl World {
         self.pods.iter().filter(move |(_, pod)| pod.service == service && pod.removed.is_none())
     }
 
+    /// Those of them that are not starting.
+    pub fn started<'a>(&'a self, service: &'a str) -> impl Iterator<Item = &'a Pod> {
+        self.listed(service).map(|(_, pod)| pod).filter(|pod| pod.state != PodState::Starting)
+    }
+
     /// The route that clients of `service` in `cluster` follow. A route needs its parent Service.
     pub fn route(&self, cluster: usize, service: &str) -> Option<Route> {
         self.routes.get(service).copied().filter(|_| self.services.contains(&(cluster, service.to_owned())))
@@ -94,22 +99,29 @@ impl World {
     pub fn has_faults(&self) -> bool {
         !(self.partitions.is_empty() && self.slow_links.is_empty() && self.skews.is_empty())
             || self.topologies.iter().any(|version| *version != self.topologies[0])
-            || self.pods.values().any(|pod| pod.removed.is_none() && pod.state != PodState::Healthy)
+            || self
+                .pods
+                .values()
+                .any(|it| it.removed.is_none() && !matches!(it.state, PodState::Healthy | PodState::Starting))
     }
 
     pub fn apply(&mut self, event: &Event) {
         match event.clone() {
             Event::Scale { service, cluster, pods } => {
                 self.services.insert((cluster, service.clone()));
-                self.scale(&service, cluster, pods);
+                self.scale(&service, cluster, pods, PodState::Healthy);
             }
             Event::Rollout { service, cluster } => {
-                let pods = self.listed(&service).filter(|(_, pod)| pod.locality.cluster == cluster).count();
-                self.scale(&service, cluster, 0);
-                self.scale(&service, cluster, pods / ZONES.len());
+                let pods = self.per_zone(&service, cluster);
+                self.scale(&service, cluster, 0, PodState::Healthy);
+                self.scale(&service, cluster, pods, PodState::Healthy);
             }
+            Event::Surge { service, cluster, pods } => match self.per_zone(&service, cluster) {
+                0 => {}
+                present => self.scale(&service, cluster, present + pods, PodState::Starting),
+            },
             Event::Delete { service, cluster } => {
-                self.scale(&service, cluster, 0);
+                self.scale(&service, cluster, 0, PodState::Healthy);
                 self.services.remove(&(cluster, service));
             }
             Event::Pods { service, scope, state } => {
@@ -137,7 +149,12 @@ impl World {
         }
     }
 
-    fn scale(&mut self, service: &str, cluster: usize, pods: usize) {
+    fn per_zone(&self, service: &str, cluster: usize) -> usize {
+        self.listed(service).filter(|(_, pod)| pod.locality.cluster == cluster).count() / ZONES.len()
+    }
+
+    /// New pods get `state`.
+    fn scale(&mut self, service: &str, cluster: usize, pods: usize, state: PodState) {
         for zone in 0..ZONES.len() {
             let locality = self.locality(cluster, zone);
             let here = self.listed(service).filter(|(_, pod)| pod.locality == locality);
@@ -147,7 +164,7 @@ impl World {
             }
             for _ in here.len()..pods {
                 self.addresses += 1;
-                let pod = Pod { service: service.to_owned(), locality, state: PodState::Healthy, removed: None };
+                let pod = Pod { service: service.to_owned(), locality, state, removed: None };
                 self.pods.insert(Ipv4Addr::from(0x0a00_0000 + self.addresses).into(), pod);
             }
         }

@@ -6,7 +6,8 @@ use crate::history::{Locality, PodState, canary_of, split};
 use crate::system::System;
 use crate::system::balancer::{Flow, flows};
 use crate::system::client::Client;
-use crate::system::resources::Backend;
+use crate::system::replica::Shown;
+use crate::system::resources::{Backend, Group};
 use crate::world::World;
 
 /// Path health may spend a few calls on tests of a faulty path.
@@ -88,7 +89,7 @@ impl Caller<'_> {
     }
 
     pub fn check_success(&self, report: &mut Report) {
-        let pods = Vec::from_iter(self.world.listed(&self.client.call.service).map(|(_, pod)| pod));
+        let pods = Vec::from_iter(self.world.started(&self.client.call.service));
         let is_sound = |to: &Locality| {
             let mut there = pods.iter().filter(|pod| pod.locality == *to).peekable();
             there.peek().is_some() && there.all(|pod| pod.state == PodState::Healthy)
@@ -103,13 +104,32 @@ impl Caller<'_> {
         }
     }
 
-    /// Standbys count, because a client uses them without asking.
-    pub fn check_restrictions(&self, report: &mut Report) {
+    /// The localities that the client may call. Standbys count, because a client uses them without asking.
+    fn destinations(&self) -> impl Iterator<Item = &Group> {
+        self.backends.iter().flat_map(|backend| &backend.groups).filter(|group| !group.healthy.is_empty())
+    }
+
+    /// Returns whether the client follows the restrictions of its replica's policy.
+    pub fn check_restrictions(&self, report: &mut Report) -> bool {
         report.exercise(Invariant::Restrictions, self.rules.is_restricted());
-        let groups = self.backends.iter().flat_map(|backend| &backend.groups).filter(|group| !group.healthy.is_empty());
-        for group in groups.filter(|group| !self.rules.allows(group.locality)) {
+        let forbidden = Vec::from_iter(self.destinations().filter(|group| !self.rules.allows(group.locality)));
+        for group in &forbidden {
             let detail = format!("it may call {} at priority {}", group.locality, group.priority);
             report.lasting(Invariant::Restrictions, format!("{} to {}", self.subject(), group.locality), 20, detail);
+        }
+        forbidden.is_empty()
+    }
+
+    /// A replica with older policy must not lift a restriction that the client has followed and that is still in force.
+    /// `policies`: the one that it followed, and the newest. A replica that is cut off cannot know better.
+    pub fn check_relapse(&self, policies: [&Shown; 2], report: &mut Report) {
+        if !(0..self.world.clusters.len()).all(|cluster| self.knows(cluster)) {
+            return;
+        }
+        let rules = policies.map(|shown| Rules::new(self.world, &self.client.call, shown));
+        for group in self.destinations().filter(|group| rules.iter().all(|rules| !rules.allows(group.locality))) {
+            let detail = format!("a replica with older policy lets it call {} again", group.locality);
+            report.lasting(Invariant::Restrictions, self.subject(), 0, detail);
         }
     }
 
@@ -121,11 +141,7 @@ impl Caller<'_> {
                 group.locality.cluster == self.client.call.cluster || self.is_exported(group.locality.cluster);
             for address in &group.healthy {
                 let pod = &self.world.pods[address];
-                if pod.removed.is_some()
-                    || pod.state == PodState::Unready
-                    || pod.locality != group.locality
-                    || !is_offered
-                {
+                if pod.removed.is_some() || !pod.state.is_ready() || pod.locality != group.locality || !is_offered {
                     let detail = format!("it is served {address} in {} as healthy: {pod:?}", group.locality);
                     report.once_settled(Invariant::Current, self.subject(), 60, detail);
                 }
@@ -136,7 +152,7 @@ impl Caller<'_> {
     /// Whether the client's calls are in its own zone. `None` if they need not be.
     pub fn is_home(&self) -> Option<bool> {
         let (own, call) = (self.client.locality, &self.client.call);
-        let has_pods = |service: &str| self.world.listed(service).any(|(_, pod)| pod.locality == own);
+        let has_pods = |service: &str| self.world.started(service).any(|pod| pod.locality == own);
         let route = self.world.route(call.cluster, &call.service);
         let prefers_zone = self.rules.field("locality")["preference"].as_str().is_none_or(|it| it == "Zone");
         let belongs = has_pods(&call.service)

@@ -91,6 +91,8 @@ pub struct Oracle {
     last_disturbance: u64,
     /// The clients that have been home since then.
     were_home: BTreeSet<usize>,
+    /// By client, the newest policy whose restrictions it has followed.
+    followed: BTreeMap<usize, Rc<Shown>>,
 }
 
 impl Oracle {
@@ -100,7 +102,8 @@ impl Oracle {
 
     pub fn note(&mut self, event: &Event, now: u64) {
         self.last_event = now;
-        if !matches!(event, Event::Rollout { .. } | Event::Call { .. } | Event::Backup { .. } | Event::Suspend { .. }) {
+        let is_routine = matches!(event, Event::Rollout { .. } | Event::Surge { .. } | Event::Call { .. });
+        if !is_routine && !matches!(event, Event::Backup { .. } | Event::Suspend { .. }) {
             self.last_disturbance = now;
             self.were_home.clear();
         }
@@ -118,20 +121,28 @@ impl Oracle {
         let callers = Vec::from_iter(backends.iter().filter_map(|(client, backends)| {
             let shown = replicas.get(&system.serving(client)?.host())?;
             let rules = Rules::new(&world, &client.call, shown);
-            Some((Caller { system, world: &world, client, backends, rules }, &**shown))
+            Some((Caller { system, world: &world, client, backends, rules }, shown))
         }));
 
         let report = &mut self.report;
         report.findings.clear();
-        for (caller, _) in &callers {
-            caller.check_restrictions(report);
+        let newest = replicas.values().max_by_key(|shown| shown.revision());
+        if self.ledger.is_none() {
+            self.followed.clear();
+        }
+        for (caller, shown) in &callers {
+            let number = caller.client.number;
+            let follows = caller.check_restrictions(report);
+            match self.followed.get(&number).filter(|followed| followed.revision() > shown.revision()).zip(newest) {
+                Some((followed, newest)) => caller.check_relapse([followed, newest], report),
+                None => self.followed.extend(follows.then(|| (number, Rc::clone(shown)))),
+            }
             caller.check_endpoints(report);
             // Path health needs calls, both to leave a path and to return to it.
             let is_calling = caller.client.rate.get() > 0;
             if is_calling {
                 caller.check_success(report);
             }
-            let number = caller.client.number;
             match caller.is_home().filter(|_| is_calling && !has_faults) {
                 None => _ = self.were_home.remove(&number),
                 Some(true) if world.now >= self.last_disturbance + REACTION => _ = self.were_home.insert(number),
@@ -174,7 +185,7 @@ impl Oracle {
 }
 
 /// `status` names each service all of whose calls from a cluster fail.
-fn check_outages(callers: &[&(Caller<'_>, &Shown)], report: &mut Report) {
+fn check_outages(callers: &[&(Caller<'_>, &Rc<Shown>)], report: &mut Report) {
     for (caller, shown) in callers {
         let call = &caller.client.call;
         let is_alike =
@@ -193,7 +204,7 @@ fn check_outages(callers: &[&(Caller<'_>, &Shown)], report: &mut Report) {
 }
 
 /// A full drain is not `Drained` while calls land in its scope, except those from a cluster that is shown as failed.
-fn check_drained(host: &str, shown: &Shown, callers: &[&(Caller<'_>, &Shown)], report: &mut Report) {
+fn check_drained(host: &str, shown: &Shown, callers: &[&(Caller<'_>, &Rc<Shown>)], report: &mut Report) {
     for drain in list(&shown.policies["items"]).iter().filter(|item| item["kind"] == "Drain") {
         let is_drained = |it: &Value| it["type"] == "Drained" && it["status"] == "True" && it["reason"] != "Partial";
         if !list(&drain["status"]["conditions"]).iter().any(is_drained) {

@@ -45,6 +45,12 @@ pub struct Shown {
     pub repairs: u64,
 }
 
+impl Shown {
+    pub fn revision(&self) -> u64 {
+        self.policies["revision"].as_u64().unwrap_or(0)
+    }
+}
+
 pub struct Replica {
     pub number: usize,
     pub net: ClusterNet,
