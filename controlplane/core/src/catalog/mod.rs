@@ -30,7 +30,7 @@ pub mod observer;
 pub(crate) mod planner;
 mod plans;
 mod policies;
-mod ports;
+pub(crate) mod ports;
 mod resolve;
 #[cfg(test)]
 mod restart_tests;

@@ -4,7 +4,7 @@
 
 pub(super) mod counts;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use portolan_topology::names::{ClusterName, ServiceId};
 use portolan_topology::service::Port;
@@ -54,6 +54,19 @@ impl<'a> Reference<'a> {
         let unused = || numbered(ports, self.port.number).is_none().then_some(self.port);
         self.counterpart(ports).or_else(unused).map(|port| port.number)
     }
+}
+
+/// The number that each cluster has for the port of `service` with this `name`. Clusters without the port are left out.
+pub(crate) fn numbers<'a>(
+    inputs: &'a Inputs,
+    service: &ServiceId,
+    name: Option<&str>,
+) -> BTreeMap<&'a ClusterName, u16> {
+    let reference = by_cluster(inputs, service).find_map(|(cluster, ports)| {
+        Some(Reference { cluster, ports, port: ports.iter().find(|port| port.name.as_deref() == name)? })
+    });
+    let number = |(cluster, ports)| Some((cluster, reference?.counterpart(ports)?.number));
+    by_cluster(inputs, service).filter_map(number).collect()
 }
 
 fn numbered(ports: &[Port], number: u16) -> Option<&Port> {

@@ -69,7 +69,7 @@ impl PolicyService {
         let after = with_drains(&set, active.0.iter().filter_map(as_drain).chain([drain.clone()]));
         let inputs = self.catalog.snapshot();
         let callers = self.callers(&inputs);
-        let mut stranded = stranded_at(&inputs, &callers, &after, &[drain], Timestamp::now());
+        let mut stranded = stranded_at(&inputs, &callers, &after, &[drain], clock::now());
         stranded.retain(|it| affects(it, &inputs, &self.cluster));
         match Problem::new(&stranded, BTreeMap::new()) {
             None => Ok(Vec::new()),

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use portolan_topology::names::{ClusterName, Locality, NetworkName, ServiceId};
-use portolan_topology::policy::model::{Effective, PolicyObject, PolicySet};
+use portolan_topology::policy::model::{PolicyObject, PolicySet};
 use portolan_topology::policy::{Drain, DrainSpec};
 use portolan_topology::service::{Health, LocalServices};
 use portolan_topology::topology::Cluster;
@@ -25,6 +25,7 @@ use portolan_topology::view::Liveness;
 use crate::catalog::call::can_use;
 use crate::catalog::call::legs::Ways;
 use crate::catalog::model::Inputs;
+use crate::catalog::ports;
 use crate::policy::PolicyService;
 
 /// Who can call each service, and by which names.
@@ -136,13 +137,15 @@ pub(crate) fn stranded_at(
         let drained = |locality: &Locality, by: &[&DrainSpec]| {
             by.iter().any(|drain| [&service, &way.dialed].into_iter().any(|name| takes(drain, name, locality, at)))
         };
-        let under = |policy: Effective| {
+        let of_port = |port: Option<&str>| {
+            let policy = way.policy(after, port, at).within(&inputs.topology);
+            let numbers = ports::numbers(inputs, &service, port);
             let clients = if policy.stay_within.is_some() { &all } else { &one_per_network };
             // For each cluster whose clients have endpoints, whether they keep any under the new drains.
             let keeps = clients.iter().copied().filter_map(|client| {
                 let source = Locality { region: client.region.clone(), zone: None, cluster: client.name.clone() };
                 let has = |it: &&Locality| can_use(&inputs.topology, &policy, &source, it) && !drained(it, &old);
-                let mut has = ready.iter().filter(has).peekable();
+                let mut has = ready.iter().filter(|it| numbers.contains_key(&it.cluster)).filter(has).peekable();
                 has.peek()?;
                 Some((client, has.any(|locality| !drained(locality, &new))))
             });
@@ -156,8 +159,7 @@ pub(crate) fn stranded_at(
             }
             (!lost.is_empty()).then_some(found)
         };
-        let of_port = |port| (port, under(way.policy(after, port, at).within(&inputs.topology)));
-        let by_port = Vec::from_iter(way.port_names(inputs).into_iter().map(of_port));
+        let by_port = Vec::from_iter(way.port_names(inputs).into_iter().map(|port| (port, of_port(port))));
         let differ = by_port.windows(2).any(|pair| pair[0].1 != pair[1].1);
         for (port, found) in by_port {
             stranded.extend(found.map(|it| Stranded { port: port.filter(|_| differ).map(str::to_owned), ..it }));
@@ -317,6 +319,17 @@ mod tests {
                 "port grpc of checkout.shop"
             ]
         );
+    }
+
+    #[test]
+    fn a_cluster_without_the_port_is_nowhere_to_go() {
+        let mut inputs = inputs(&["use1-a/a", "usw1-a/d"], &[]);
+        let ports = [(80, "grpc"), (90, "admin")].map(|(number, name)| Port { number, name: Some(name.to_owned()) });
+        for service in Arc::make_mut(&mut inputs.local).services.values_mut() {
+            Arc::make_mut(service).ports = ports.to_vec();
+        }
+        assert_eq!(left(&inputs, &inputs.local, &[], &drain("region=us-east")), ["port admin of checkout.shop"]);
+        assert_eq!(left(&inputs, &inputs.local, &[], &drain("region=us-west")), [""; 0]);
     }
 
     #[test]
