@@ -15,6 +15,8 @@ pub mod overrides;
 pub mod policy;
 pub mod readiness;
 #[doc(hidden)]
+pub mod retained;
+#[doc(hidden)]
 pub mod tasks;
 #[doc(hidden)]
 pub mod tokens;

@@ -8,8 +8,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use k8s_openapi::ByteString;
-use serde::Deserialize;
 use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
 
 pub use self::route::{
     BackendRef, Filter, GrpcMatch, GrpcRule, Header, HeaderModifier, HttpMatch, HttpRule, MethodMatch, NamedMatch,
@@ -81,7 +81,7 @@ impl std::str::FromStr for ObjectName {
 }
 
 /// A Kubernetes object.
-#[derive(Debug, Clone, PartialEq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Object<S> {
     /// The object's metadata.
     pub metadata: Metadata,
@@ -90,7 +90,7 @@ pub struct Object<S> {
 }
 
 /// The metadata of an object.
-#[derive(Debug, Clone, PartialEq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Metadata {
     /// Its name.
@@ -236,7 +236,7 @@ pub struct RouteKindRef {
 }
 
 /// A reference to an object.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Reference {
     /// The API group. The default depends on the referring field.
     #[serde(default)]

@@ -10,6 +10,7 @@ use portolan_core::overrides::Overrides;
 use portolan_core::policy::PolicyService;
 use portolan_core::policy::agreement::Agreement;
 use portolan_core::readiness::Readiness;
+use portolan_core::retained::Retained;
 use portolan_core::tasks::changed;
 use portolan_core::tasks::{self, Tasks};
 use portolan_federation::clock;
@@ -214,7 +215,7 @@ impl Pipeline {
             overrides: overrides.active(),
             paths: feedback.paths.clone(),
             nacks: xds.nacks().clone(),
-            disk,
+            disk: disk.clone(),
         };
         let (events, events_task) = events::start(events, shutdown.clone());
         let (nacked_slot, nacked) = watch::channel(0);
@@ -234,6 +235,7 @@ impl Pipeline {
             catalog: catalog.clone(),
             gateways: xds.gateways().clone(),
             services: xds.services().clone(),
+            accepted: Some(Retained::open("accepted-routes", disk.clone(), federation.exchange().clone())),
         }
         .start();
         let drain_meter = Arc::new(DrainMeter::new(xds.subscribers().clone()));

@@ -29,6 +29,7 @@ const QUICK_FAILBACK: &str = "locality: {failback: {holdDown: 0s, ramp: 0s}}";
 struct Release {
     site: Site,
     east: Running,
+    east_disk: MemoryDisk,
     _west: Running,
 }
 
@@ -82,7 +83,8 @@ impl Release {
         let mut site = Site::new().await;
         services(&site, EAST, east);
         services(&site, WEST, west);
-        let east = site.start(EAST).await;
+        let east_disk = MemoryDisk::default();
+        let east = site.start_on(EAST, &east_disk).await;
         // With east's seed, west would draw the same Raft ID, and never join.
         let (disk, rng) = (Arc::new(MemoryDisk::default()), StdRng::seed_from_u64(8));
         let _west = portolan_controlplane::start(site.config(WEST), Arc::new(TokioNet), disk, rng).await.unwrap();
@@ -91,7 +93,13 @@ impl Release {
             status["policy"]["leader"].is_string() && status["clusters"][1]["ready"].as_u64() > Some(0)
         };
         until(LIMIT, "east knows west, and has a leader", is_whole).await;
-        Self { site, east, _west }
+        Self { site, east, east_disk, _west }
+    }
+
+    async fn restart_east(mut self) -> Self {
+        self.east.run_until(async {}).await.unwrap();
+        self.east = self.site.start_on(EAST, &self.east_disk).await;
+        self
     }
 
     fn route(&self, rules: &[&str]) {
@@ -254,6 +262,10 @@ async fn a_rejected_edit_leaves_the_route_serving() {
                 last accepted version is still served";
     until(LIMIT, "status names the edit", async || release.run("status").await.contains(line)).await;
     services(&release.site, EAST, &flagger("10", "21"));
+    client.expect(&["10=90 21=10"]).await;
+    drop(client);
+    let release = release.restart_east().await;
+    let mut client = release.dial("gRPC Go", CART).await;
     client.expect(&["10=90 21=10"]).await;
     release.route(&[&split("cart-primary", 30)]);
     client.expect(&["10=70 21=30"]).await;

@@ -34,6 +34,7 @@ impl Gateways {
     #[must_use]
     pub fn start(inputs: Inputs) -> Self {
         let Inputs { cluster, topology, objects, catalog, book, services } = inputs;
-        Planner { cluster, topology, objects: snapshots(objects), catalog, gateways: book, services }.start()
+        Planner { cluster, topology, objects: snapshots(objects), catalog, gateways: book, services, accepted: None }
+            .start()
     }
 }

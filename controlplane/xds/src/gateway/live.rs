@@ -9,10 +9,10 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{OptionFuture, join_all};
 use portolan_core::catalog::model::{Answers, Served};
 use portolan_core::catalog::served::{Catalog, PortRef, Query};
-use portolan_core::gateway::accepted::Accepted;
+use portolan_core::gateway::accepted::{Accepted, AcceptedRoutes};
 use portolan_core::gateway::conditions::Statuses;
 use portolan_core::gateway::grants::Grants;
 use portolan_core::gateway::listeners::{CertificateState, Certificates};
@@ -20,6 +20,7 @@ use portolan_core::gateway::objects::{Certificate, GROUP, ObjectName};
 use portolan_core::gateway::plan::{Backend, GatewayPlan, Known};
 use portolan_core::gateway::planner::{Planned, plan_next};
 use portolan_core::gateway::snapshot::Snapshot;
+use portolan_core::retained::Retained;
 use portolan_core::tasks::changed;
 use portolan_core::tasks::{self, Tasks};
 use portolan_federation::tls::check_pair;
@@ -49,6 +50,8 @@ pub struct Planner {
     pub catalog: Arc<dyn Catalog>,
     pub gateways: Arc<GatewayBook>,
     pub services: ResourceCache,
+    /// Where the accepted versions of routes are kept, and those of the previous run.
+    pub accepted: Option<(Retained<AcceptedRoutes>, AcceptedRoutes)>,
 }
 
 impl Planner {
@@ -77,16 +80,23 @@ impl Gateways {
 
 async fn run(mut inputs: Planner, statuses: watch::Sender<Arc<Statuses>>) {
     let mut stage = Stage::default();
+    let (mut retained, stored) = inputs.accepted.take().unzip();
+    stage.accepted.restore(&stored.unwrap_or_default());
     let mut settle = pin!(sleep(SETTLE));
     let mut withheld = true;
     loop {
         let topology = inputs.topology.borrow_and_update().clone();
         let objects = inputs.objects.borrow_and_update().clone();
+        retained.iter_mut().flat_map(Retained::others).for_each(|theirs| stage.accepted.restore(&theirs));
         // Wait for the first complete listing, because a partial one could delete resources that Envoys hold.
         if let Some(client) = topology.locality(&inputs.cluster, None).filter(|_| objects.synced) {
             let mut planned = stage.plan(&objects, inputs.catalog.as_ref(), &client);
             if !withheld && stage.wait_for_new_backends().await {
                 planned = stage.plan(&objects, inputs.catalog.as_ref(), &client);
+            }
+            if let Some(retained) = &retained {
+                retained.store(&stage.accepted.all());
+                retained.share(&stage.accepted.fallbacks());
             }
             let latest = Arc::new(planned.statuses.clone());
             inputs.services.replace_routes(&inputs.cluster, planned.services.clone());
@@ -102,6 +112,7 @@ async fn run(mut inputs: Planner, statuses: watch::Sender<Arc<Statuses>>) {
             () = changed(&mut inputs.topology) => {}
             () = changed(&mut inputs.objects) => {}
             () = stage.news.notified() => {}
+            Some(()) = OptionFuture::from(retained.as_mut().map(Retained::changed)) => {}
             // The listing is overdue. Serve services without routes instead of blocking their clients.
             () = settle.as_mut(), if withheld => {
                 withheld = false;

@@ -1,15 +1,16 @@
 //! HTTPRoutes and GRPCRoutes.
 
-use serde::Deserialize;
 use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
 
 use super::Reference;
 
 /// A route's reference to a parent.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
-#[serde(from = "WrittenParentRef")]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(from = "WrittenParentRef", rename_all = "camelCase")]
 pub struct ParentRef {
     /// The parent object. Its kind defaults to Gateway.
+    #[serde(flatten)]
     pub object: Reference,
     /// Selects a listener by name. Defaults to all listeners.
     pub section_name: Option<String>,
@@ -57,7 +58,7 @@ impl RouteKind {
 }
 
 /// `spec` of a route with rules of type `R`.
-#[derive(Debug, Clone, PartialEq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", bound(deserialize = "R: Deserialize<'de>"))]
 pub struct RouteSpec<R> {
     /// The parents to attach to.
@@ -70,12 +71,12 @@ pub struct RouteSpec<R> {
     #[serde(default = "Vec::new")]
     pub rules: Vec<R>,
     /// Ignored: routes attach only through `parentRefs`.
-    #[serde(default)]
+    #[serde(default, skip_serializing)]
     pub use_default_gateways: Option<IgnoredAny>,
 }
 
 /// A rule of an HTTPRoute.
-#[derive(Debug, Clone, PartialEq, Default, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct HttpRule {
     /// The rule's name.
@@ -89,13 +90,15 @@ pub struct HttpRule {
     /// The request timeouts.
     pub timeouts: Option<Timeouts>,
     /// Not supported.
+    #[serde(skip_serializing)]
     pub retry: Option<IgnoredAny>,
     /// Not supported.
+    #[serde(skip_serializing)]
     pub session_persistence: Option<IgnoredAny>,
 }
 
 /// A rule of a GRPCRoute.
-#[derive(Debug, Clone, PartialEq, Default, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct GrpcRule {
     /// The rule's name.
@@ -107,11 +110,12 @@ pub struct GrpcRule {
     /// The backends to forward to.
     pub backend_refs: Vec<BackendRef>,
     /// Not supported.
+    #[serde(skip_serializing)]
     pub session_persistence: Option<IgnoredAny>,
 }
 
 /// How long a request may take.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Timeouts {
     /// The timeout for the whole request.
@@ -121,7 +125,7 @@ pub struct Timeouts {
 }
 
 /// Conditions on an HTTP request, all of which must be met.
-#[derive(Debug, Clone, PartialEq, Default, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct HttpMatch {
     /// The path match.
@@ -135,7 +139,7 @@ pub struct HttpMatch {
 }
 
 /// Conditions on a gRPC call, all of which must be met.
-#[derive(Debug, Clone, PartialEq, Default, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct GrpcMatch {
     /// The service and method match.
@@ -145,7 +149,7 @@ pub struct GrpcMatch {
 }
 
 /// A match on a gRPC call's service and method.
-#[derive(Debug, Clone, PartialEq, Default, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MethodMatch {
     /// `Exact` (the default) or `RegularExpression`.
@@ -157,7 +161,7 @@ pub struct MethodMatch {
 }
 
 /// A match on a string, such as a path.
-#[derive(Debug, Clone, PartialEq, Default, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ValueMatch {
     /// The match type.
@@ -167,7 +171,7 @@ pub struct ValueMatch {
 }
 
 /// A match on a header or query parameter.
-#[derive(Debug, Clone, PartialEq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NamedMatch {
     /// The match type. Defaults to `Exact`.
     #[serde(default)]
@@ -179,7 +183,7 @@ pub struct NamedMatch {
 }
 
 /// A route filter.
-#[derive(Debug, Clone, PartialEq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Filter {
     /// The filter type, which selects one of the fields below. Other types are rejected.
@@ -197,21 +201,21 @@ pub struct Filter {
     #[serde(default)]
     pub url_rewrite: Option<Rewrite>,
     /// Not supported.
-    #[serde(default)]
+    #[serde(default, skip_serializing)]
     pub request_mirror: Option<IgnoredAny>,
     /// Not supported.
-    #[serde(default)]
+    #[serde(default, skip_serializing)]
     pub cors: Option<IgnoredAny>,
     /// Not supported.
-    #[serde(default)]
+    #[serde(default, skip_serializing)]
     pub external_auth: Option<IgnoredAny>,
     /// Not supported.
-    #[serde(default)]
+    #[serde(default, skip_serializing)]
     pub extension_ref: Option<IgnoredAny>,
 }
 
 /// Changes of headers.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HeaderModifier {
     /// Headers that replace existing values.
@@ -223,7 +227,7 @@ pub struct HeaderModifier {
 }
 
 /// A header.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header {
     /// Its name.
     pub name: String,
@@ -232,7 +236,7 @@ pub struct Header {
 }
 
 /// The settings of a RequestRedirect filter.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Redirect {
     /// `http` or `https`. Defaults to the request's scheme.
@@ -248,7 +252,7 @@ pub struct Redirect {
 }
 
 /// The settings of a URLRewrite filter.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Rewrite {
     /// The host.
@@ -258,7 +262,7 @@ pub struct Rewrite {
 }
 
 /// A change to a request's path.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PathModifier {
     /// `ReplaceFullPath` or `ReplacePrefixMatch`.
@@ -272,16 +276,18 @@ pub struct PathModifier {
 }
 
 /// A weighted reference to a backend.
-#[derive(Debug, Clone, PartialEq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(from = "WrittenBackendRef")]
 pub struct BackendRef {
     /// The backend object. Its kind defaults to Service.
+    #[serde(flatten)]
     pub object: Reference,
     /// Its port.
     pub port: Option<u16>,
     /// The weight, relative to the rule's other backends. Defaults to 1.
     pub weight: Option<u32>,
     /// Not supported.
+    #[serde(skip_serializing)]
     pub filters: Vec<IgnoredAny>,
 }
 
