@@ -1007,7 +1007,7 @@ rules:
     resources: [gatewayclasses/status, gateways/status]
     verbs: [patch]
   - apiGroups: [""]
-    resources: [secrets]
+    resources: [secrets, configmaps]
     verbs: [list, watch]
 
 ---

@@ -93,7 +93,7 @@ source:
   watchPods: false
   # Also watch Gateways, their routes, and Secrets of type kubernetes.io/tls, to configure Envoy gateways. Routes
   # attached to Services are always watched. RBAC cannot filter Secrets by type, so this lets the control plane read all
-  # Secrets.
+  # Secrets. It also reads ConfigMaps, for the CAs of BackendTLSPolicies.
   watchGateways: false
   # The services to publish to other clusters: all, or declared (those with a ServiceExport, and those in namespaces
   # labeled portolan.dev/export=true).

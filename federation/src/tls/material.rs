@@ -166,3 +166,14 @@ fn certificates(
         .map_err(|error| unreadable(file, expected, error.to_string()))?;
     if certificates.is_empty() { Err(unreadable(file, expected, "none found".to_owned())) } else { Ok(certificates) }
 }
+
+/// Checks that `pem` is a list of certificates. The error completes a sentence about it.
+#[doc(hidden)]
+pub fn check_cas(pem: &[u8]) -> Result<(), &'static str> {
+    let certificates: Vec<_> =
+        CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>().map_err(|_| "is not PEM")?;
+    if certificates.iter().any(|der| x509_parser::parse_x509_certificate(der).is_err()) {
+        return Err("has a malformed certificate");
+    }
+    if certificates.is_empty() { Err("has no certificate") } else { Ok(()) }
+}

@@ -26,6 +26,8 @@ use tokio_rustls::TlsConnector;
 
 pub use credentials::{CertificateStatus, CredentialFiles, Credentials, CredentialsError};
 pub use listener::{Accepted, Incoming, KEEPALIVE, KEEPALIVE_TIMEOUT, PeerIdentity, Rule};
+#[doc(hidden)]
+pub use material::check_cas;
 pub use material::check_pair;
 pub use refusals::{Refusal, Refusals};
 pub use trust::ExpiringCa;

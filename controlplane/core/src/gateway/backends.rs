@@ -98,15 +98,15 @@ fn upstream(
     let Some(port) = reference.port else {
         return Err(not_found(format!("the reference to the {kind} {name} has no port")));
     };
+    let backend = Backend { service, port: PortRef::Number(port), scope };
     // The clients of a Service choose their own transport security.
-    if let Some(policy) = objects.tls_policy(&name, port).filter(|_| access == Access::ByGrant) {
-        let message = format!(
-            "BackendTLSPolicy {policy} requires TLS to the {kind} {name}, which is not supported yet; its requests are \
-             rejected and never sent in plain text"
-        );
+    if access == Access::ByGrant
+        && let Some(Err(why)) = objects.tls_of(&backend)
+    {
+        let message = format!("{why}; requests to the {kind} {name} are rejected and never sent in plain text");
         return Err(Fault::new("UnsupportedProtocol", message));
     }
     let declared = CleartextHttp2 { imported: scope == NameScope::Federation, object: name, port };
     let http2 = route.0 == RouteKind::Grpc || objects.cleartext_http2.contains(&declared);
-    Ok(Upstream { backend: Backend { service, port: PortRef::Number(port), scope }, http2 })
+    Ok(Upstream { backend, http2 })
 }

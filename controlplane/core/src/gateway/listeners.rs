@@ -1,7 +1,6 @@
 //! Validates a Gateway's listeners, individually and for conflicts with each other.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::conditions::{Condition, Fault, ListenerStatus, condition};
@@ -94,8 +93,8 @@ impl ValidatedListener<'_> {
     }
 }
 
-/// Validates the Gateway-level fields. Returns the address to bind, if the Gateway specifies one.
-pub(super) fn whole(spec: &GatewaySpec, class: Class) -> Result<Option<IpAddr>, Fault> {
+/// Validates the Gateway-level fields.
+pub(super) fn whole(spec: &GatewaySpec, class: Class) -> Result<(), Fault> {
     if class.parameters {
         let message = format!("`parametersRef` of the GatewayClass {} is not supported", spec.gateway_class_name);
         return Err(Fault::new("InvalidParameters", message));
@@ -110,18 +109,7 @@ pub(super) fn whole(spec: &GatewaySpec, class: Class) -> Result<Option<IpAddr>, 
             return Err(Fault::unsupported(&format!("`{field}` of a Gateway")));
         }
     }
-    match spec.addresses.as_slice() {
-        [] => Ok(None),
-        [address] => {
-            let kind = address.r#type.as_deref().unwrap_or("IPAddress");
-            let value = address.value.as_deref().unwrap_or_default();
-            match value.parse() {
-                Ok(address) if kind == "IPAddress" => Ok(Some(address)),
-                _ => Err(Fault::new("UnsupportedAddress", format!("the {kind} `{value}`: expected an IPAddress"))),
-            }
-        }
-        _ => Err(Fault::new("UnsupportedAddress", "several addresses are not supported yet")),
-    }
+    Ok(())
 }
 
 /// Validates the listeners of the Gateway `name`.

@@ -6,6 +6,8 @@
 
 #[doc(hidden)]
 pub mod accepted;
+#[doc(hidden)]
+pub mod backend_tls;
 mod backends;
 #[doc(hidden)]
 pub mod compat;
@@ -16,6 +18,8 @@ pub mod hostname;
 pub mod listeners;
 mod mesh;
 pub mod objects;
+#[doc(hidden)]
+pub mod options;
 pub mod plan;
 pub mod planner;
 mod re2;

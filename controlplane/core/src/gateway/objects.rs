@@ -362,7 +362,7 @@ pub struct GatewayObjects {
     pub grants: BTreeMap<ObjectName, Arc<Object<GrantSpec>>>,
     /// Secrets with certificates.
     pub certificates: BTreeMap<ObjectName, Arc<Certificate>>,
-    /// Ports whose `appProtocol` is `kubernetes.io/h2c`.
+    /// Ports whose `appProtocol` means HTTP/2.
     pub cleartext_http2: BTreeSet<CleartextHttp2>,
 }
 

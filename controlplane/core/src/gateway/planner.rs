@@ -15,6 +15,7 @@ use super::hostname::Hostname;
 use super::listeners::{Certificates, ValidatedListener, validate, whole};
 use super::mesh;
 use super::objects::{Class, GROUP, GatewaySpec, Object, ObjectName, ParentRef, RouteKind, RouteSpec};
+use super::options::Options;
 use super::plan::{
     Action, Backend, Forward, GatewayPlan, Known, Matching, PortPlan, RoutePlan, ServiceRoutes, Site, TlsSite,
 };
@@ -116,7 +117,9 @@ impl<'a> Gateway<'a> {
     ) -> Self {
         let listeners = validate(name, &object.spec, certificates, objects);
         let entries = listeners.iter().map(|_| Vec::new()).collect();
-        Self { name, generation: object.metadata.generation, address: whole(&object.spec, class), listeners, entries }
+        let options = whole(&object.spec, class).and_then(|()| Options::read(name, objects));
+        let address = options.map(|options| options.addresses.first().copied());
+        Self { name, generation: object.metadata.generation, address, listeners, entries }
     }
 
     fn status(&self) -> GatewayStatus {
@@ -147,12 +150,19 @@ impl<'a> Gateway<'a> {
         for (validated, entries) in served {
             let port = validated.listener.port;
             certificates.extend(validated.certificates.clone());
+            let narrower = self.listeners.iter().filter(|other| {
+                other.is_served()
+                    && other.listener.port == port
+                    && other.hostname != validated.hostname
+                    && validated.hostname.covers(&other.hostname)
+            });
+            let narrower: Vec<_> = narrower.map(|other| &other.hostname).collect();
             if validated.tls {
                 let site = TlsSite {
                     listener: validated.listener.name.clone(),
                     hostname: validated.hostname.clone(),
                     certificates: validated.secrets(),
-                    site: site(&validated.hostname, entries, &[]),
+                    site: site(&validated.hostname, entries, &narrower),
                 };
                 match ports.entry(port).or_insert_with(|| PortPlan::Https(Vec::new())) {
                     PortPlan::Https(sites) => sites.push(site),
@@ -160,13 +170,6 @@ impl<'a> Gateway<'a> {
                     PortPlan::Http(_) => {}
                 }
             } else {
-                let narrower = self.listeners.iter().filter(|other| {
-                    other.is_served()
-                        && other.listener.port == port
-                        && other.hostname != validated.hostname
-                        && validated.hostname.covers(&other.hostname)
-                });
-                let narrower: Vec<_> = narrower.map(|other| &other.hostname).collect();
                 match ports.entry(port).or_insert_with(|| PortPlan::Http(Site::default())) {
                     PortPlan::Http(all) => all.hosts.extend(site(&validated.hostname, entries, &narrower).hosts),
                     PortPlan::Https(_) => {}

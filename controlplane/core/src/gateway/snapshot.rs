@@ -9,7 +9,10 @@ use kube::core::{Selector, SelectorExt};
 use portolan_topology::service::Port;
 use serde::Deserialize;
 
+use super::backend_tls::{BackendTls, TlsTarget};
 use super::objects::{GatewayObjects, ObjectName};
+use super::plan::Backend;
+use crate::catalog::served::PortRef;
 
 pub type Labels = BTreeMap<String, String>;
 
@@ -19,10 +22,14 @@ pub struct Snapshot {
     pub objects: Arc<GatewayObjects>,
     /// By Gateway.
     pub selectors: BTreeMap<ObjectName, Selectors>,
+    /// Portolan's annotations, by Gateway.
+    pub annotations: BTreeMap<ObjectName, Labels>,
     /// The labels of each namespace.
     pub namespaces: BTreeMap<String, Labels>,
     /// The targets of each BackendTLSPolicy.
     pub backend_tls: BTreeMap<ObjectName, Vec<TlsTarget>>,
+    /// The CA certificates of each ConfigMap that has some.
+    pub ca_bundles: BTreeMap<ObjectName, Arc<String>>,
 }
 
 impl Deref for Snapshot {
@@ -64,50 +71,33 @@ impl Selectors {
     }
 }
 
-/// The `spec` of a BackendTLSPolicy.
-#[derive(Debug, Clone, PartialEq, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub struct BackendTlsSpec {
-    target_refs: Vec<TlsTarget>,
-    /// The field of `v1alpha2`.
-    target_ref: Option<TlsTarget>,
-}
-
-impl BackendTlsSpec {
-    pub fn targets(self) -> Vec<TlsTarget> {
-        self.target_refs.into_iter().chain(self.target_ref).collect()
-    }
-}
-
-/// A Service or ServiceImport in the namespace of its policy. The kind is not read: both have the same Pods.
-#[derive(Debug, Clone, PartialEq, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct TlsTarget {
-    name: String,
-    /// The name of a port.
-    section_name: Option<String>,
-    /// The number of that port. Without one, the policy covers all ports.
-    #[serde(skip)]
-    port: Option<u16>,
+/// Whether a port with this `appProtocol` speaks HTTP/2. Only the first value is standard, but the others are common.
+pub fn is_http2(app_protocol: Option<&str>) -> bool {
+    app_protocol.is_some_and(|it| ["kubernetes.io/h2c", "h2c", "http2", "grpc"].contains(&&*it.to_ascii_lowercase()))
 }
 
 impl Snapshot {
     /// Looks up the ports that BackendTLSPolicies name, in the Services that `ports_of` finds.
     pub fn resolve_ports<'a>(&mut self, ports_of: impl Fn(&ObjectName) -> Option<&'a [Port]>) {
         for (policy, targets) in &mut self.backend_tls {
-            for target in targets.iter_mut().filter(|target| target.section_name.is_some()) {
-                let ports = ports_of(&ObjectName::new(&policy.namespace, &target.name)).unwrap_or_default();
-                target.port = ports.iter().find(|port| port.name == target.section_name).map(|port| port.number);
+            for target in targets.iter_mut().filter(|target| target.reference.section_name.is_some()) {
+                let ports = ports_of(&ObjectName::new(&policy.namespace, &target.reference.name)).unwrap_or_default();
+                target.port =
+                    ports.iter().find(|port| port.name == target.reference.section_name).map(|port| port.number);
             }
         }
     }
 
-    /// The BackendTLSPolicy that covers `port` of `backend`.
-    pub fn tls_policy(&self, backend: &ObjectName, port: u16) -> Option<&ObjectName> {
-        let covers = |target: &TlsTarget| target.name == *backend.name && target.port.is_none_or(|own| own == port);
-        let mut policies = self.backend_tls.iter();
-        let found = policies.find(|(name, targets)| name.namespace == backend.namespace && targets.iter().any(covers));
-        found.map(|(name, _)| name)
+    /// The TLS settings for `backend`, if a BackendTLSPolicy covers it. One that names its port wins, and then the oldest.
+    pub fn tls_of(&self, Backend { service, port, .. }: &Backend) -> Option<Result<BackendTls, String>> {
+        let policies = self.backend_tls.iter().filter(|(name, _)| *name.namespace == *service.namespace());
+        let covers = |it: &&TlsTarget| {
+            it.reference.name == service.name() && it.port.is_none_or(|own| PortRef::Number(own) == *port)
+        };
+        let targets = policies.flat_map(|(_, targets)| targets).filter(covers);
+        let target = targets.min_by_key(|it| (it.port.is_none(), it.policy.metadata.seniority()))?;
+        let name = target.policy.metadata.object_name();
+        Some(target.resolve(&self.ca_bundles).map_err(|why| format!("BackendTLSPolicy {name} requires TLS, but {why}")))
     }
 
     /// The namespaces that the selector of a listener matches, or why it is invalid.

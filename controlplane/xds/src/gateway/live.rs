@@ -11,12 +11,14 @@ use std::time::Duration;
 
 use futures::future::{OptionFuture, join_all};
 use portolan_core::catalog::model::{Answers, Served};
-use portolan_core::catalog::served::{Catalog, PortRef, Query};
+use portolan_core::catalog::served::{Catalog, Query};
 use portolan_core::gateway::accepted::{Accepted, AcceptedRoutes};
+use portolan_core::gateway::backend_tls::BackendTls;
 use portolan_core::gateway::conditions::Statuses;
 use portolan_core::gateway::grants::Grants;
 use portolan_core::gateway::listeners::{CertificateState, Certificates};
 use portolan_core::gateway::objects::{Certificate, GROUP, ObjectName};
+use portolan_core::gateway::options::Options;
 use portolan_core::gateway::plan::{Backend, GatewayPlan, Known};
 use portolan_core::gateway::planner::{Planned, plan_next};
 use portolan_core::gateway::snapshot::Snapshot;
@@ -101,7 +103,7 @@ async fn run(mut inputs: Planner, statuses: watch::Sender<Arc<Statuses>>) {
             let latest = Arc::new(planned.statuses.clone());
             inputs.services.replace_routes(&inputs.cluster, planned.services.clone());
             withheld = false;
-            inputs.gateways.replace(stage.serve(planned));
+            inputs.gateways.replace(stage.serve(planned, &objects));
             statuses.send_if_modified(|before| {
                 let differs = **before != *latest;
                 *before = latest;
@@ -132,24 +134,40 @@ struct Stage {
     /// The catalog watches of the backends that the last plan added.
     new_backends: Vec<Answers>,
     client: Option<Locality>,
-    served: BTreeMap<ObjectName, Made>,
+    served: BTreeMap<ObjectName, (Recipe, Arc<GatewayResources>)>,
     /// Notified when a backend's state or policy changes.
     news: Arc<Notify>,
 }
 
-/// A gateway's resources and the inputs they were built from.
-struct Made {
+/// What a gateway's resources are built from.
+#[derive(Clone, PartialEq)]
+struct Recipe {
     plan: GatewayPlan,
+    options: Options,
     /// The effective policy of each backend, or `None` if the backend's state is not known yet.
     policies: BTreeMap<Backend, Option<Arc<EffectivePolicy>>>,
-    resources: Arc<GatewayResources>,
+    tls: BTreeMap<Backend, BackendTls>,
 }
 
-/// Encodes the resources of `plan`. See [`Made::policies`] for `policies`.
-fn encode(plan: &GatewayPlan, policies: &BTreeMap<Backend, Option<Arc<EffectivePolicy>>>) -> Arc<GatewayResources> {
-    let pending = policies.iter().filter(|(_, policy)| policy.is_none()).map(|(backend, _)| backend.clone());
-    let policy_of = |backend: &Backend| policies.get(backend).cloned().flatten().unwrap_or_default();
-    Arc::new(GatewayResources::new(plan, &pending.collect(), &policy_of))
+impl Recipe {
+    /// Withdraws keys whose Secret or grant is gone, and applies BackendTLSPolicies. A gateway that is served from its
+    /// last valid plan needs this too.
+    fn secure(&mut self, objects: &Snapshot) {
+        let namespace = self.plan.name.namespace.clone();
+        self.plan.withdraw_secrets(|secret| {
+            objects.certificates.contains_key(secret)
+                && Grants(objects).allow((GROUP, "Gateway", &namespace), ("", "Secret", secret))
+        });
+        self.plan.withdraw_backends(|backend| !matches!(objects.tls_of(backend), Some(Err(_))));
+        self.tls = self.policies.keys().filter_map(|it| Some((it.clone(), objects.tls_of(it)?.ok()?))).collect();
+    }
+
+    fn encode(&self) -> Arc<GatewayResources> {
+        let Self { plan, options, policies, tls } = self;
+        let pending = policies.iter().filter(|(_, policy)| policy.is_none()).map(|(backend, _)| backend.clone());
+        let policy_of = |backend: &Backend| policies.get(backend).cloned().flatten().unwrap_or_default();
+        Arc::new(GatewayResources::with(plan, options, tls, &pending.collect(), &policy_of))
+    }
 }
 
 /// The service's effective policy, or the default if the service is absent or not known yet.
@@ -200,7 +218,6 @@ fn known(served: &Served) -> Known {
 impl Stage {
     fn plan(&mut self, objects: &Snapshot, catalog: &dyn Catalog, client: &Locality) -> Planned {
         self.look_at_certificates(objects);
-        self.withdraw(objects);
         self.new_backends.clear();
         if self.client.as_ref() != Some(client) {
             self.backends.clear();
@@ -256,52 +273,35 @@ impl Stage {
         }
     }
 
-    /// Withdraws keys whose Secret or grant is gone, and backends that a BackendTLSPolicy covers. This also applies to
-    /// gateways that are served from their last valid plan.
-    fn withdraw(&mut self, objects: &Snapshot) {
-        for (name, made) in &mut self.served {
-            let allowed = |secret: &ObjectName| {
-                objects.certificates.contains_key(secret)
-                    && Grants(objects).allow((GROUP, "Gateway", &*name.namespace), ("", "Secret", secret))
-            };
-            let plain_text = |Backend { service, port, .. }: &Backend| {
-                let name = ObjectName::new(service.namespace(), service.name());
-                !matches!(port, PortRef::Number(port) if objects.tls_policy(&name, *port).is_some())
-            };
-            if made.plan.withdraw_secrets(allowed) | made.plan.withdraw_backends(plain_text) {
-                made.resources = encode(&made.plan, &made.policies);
-            }
-        }
-    }
-
     /// The resources to serve for each gateway. A rejected gateway keeps its last valid resources, and a gateway with
     /// unchanged inputs is not encoded again.
-    fn serve(&mut self, planned: Planned) -> ServedGateways {
+    fn serve(&mut self, planned: Planned, objects: &Snapshot) -> ServedGateways {
         let Planned { gateways, refused, pending, .. } = planned;
-        self.served.retain(|name, _| refused.contains(name) || gateways.contains_key(name));
-        for (name, plan) in gateways {
-            let in_force = |backend: &Backend| {
-                let followed = self.backends.get(backend).filter(|_| !pending.contains(backend))?;
-                Some(policy(&followed.slot.clone().latest()))
-            };
-            let backends = plan.upstreams().into_iter().map(|upstream| &upstream.backend);
-            let policies: BTreeMap<_, _> = backends.map(|backend| (backend.clone(), in_force(backend))).collect();
-            if self.served.get(&name).is_some_and(|made| made.plan == plan && made.policies == policies) {
-                continue;
-            }
-            let resources = encode(&plan, &policies);
-            self.served.insert(name, Made { plan, policies, resources });
+        let before = std::mem::take(&mut self.served);
+        let in_force = |backend: &Backend| {
+            let followed = self.backends.get(backend).filter(|_| !pending.contains(backend))?;
+            Some(policy(&followed.slot.clone().latest()))
+        };
+        let valid = gateways.into_values().map(|plan| {
+            let policies = plan.upstreams().iter().map(|it| (it.backend.clone(), in_force(&it.backend))).collect();
+            Recipe { options: Options::of(&plan.name, objects), plan, policies, tls: BTreeMap::new() }
+        });
+        for mut recipe in valid.chain(refused.iter().filter_map(|name| Some(before.get(name)?.0.clone()))) {
+            recipe.secure(objects);
+            let same = before.get(&recipe.plan.name).filter(|(before, _)| *before == recipe);
+            let resources = same.map_or_else(|| recipe.encode(), |(_, resources)| resources.clone());
+            self.served.insert(recipe.plan.name.clone(), (recipe, resources));
         }
         // After a restart, a rejected gateway's last valid resources are unknown, but its Envoys may still hold them.
         let mut all: ServedGateways = refused.into_iter().map(|name| (name, None)).collect();
-        all.extend(self.served.iter().map(|(name, made)| (name.clone(), Some(made.resources.clone()))));
+        all.extend(self.served.iter().map(|(name, (_, resources))| (name.clone(), Some(resources.clone()))));
         all
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use portolan_core::catalog::served::{NameScope, Served, ServedService};
+    use portolan_core::catalog::served::{NameScope, PortRef, Served, ServedService};
     use portolan_core::fixtures::{FakeCatalog, place, served, topology};
     use portolan_kube::fixtures::{GATEWAY, objects, snapshot};
 
@@ -373,7 +373,7 @@ spec: {{parentRefs: [{{name: {name}}}], rules: [{{backendRefs: [{{name: {name}, 
         let mut encodes = |text: &str| {
             let before = book.encodes();
             let planned = stage.plan(&snapshot(text), &catalog, &place("a"));
-            book.replace(stage.serve(planned));
+            book.replace(stage.serve(planned, &snapshot(text)));
             book.encodes() - before
         };
         let (one, both) = (gateway("edge"), [gateway("edge"), gateway("inner")].join("---"));
@@ -416,8 +416,8 @@ spec: {{parentRefs: [{{name: {name}}}], rules: [{{backendRefs: [{{name: {name}, 
         catalog.publish("edge.shop", &served(&["10.0.0.1:80"]));
         let mut backends = |text: &str| {
             let planned = stage.plan(&snapshot(text), &catalog, &place("a"));
-            stage.serve(planned);
-            stage.served[&ObjectName::new("shop", "edge")].plan.upstreams().len()
+            stage.serve(planned, &snapshot(text));
+            stage.served[&ObjectName::new("shop", "edge")].0.plan.upstreams().len()
         };
         let invalid = gateway("edge").replace("  listeners:", "  infrastructure: {}\n  listeners:");
         let policy = "---\n{apiVersion: gateway.networking.k8s.io/v1, kind: BackendTLSPolicy,

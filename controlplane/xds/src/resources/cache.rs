@@ -33,7 +33,7 @@ use super::build::{Routes, build_target, is_unchanged};
 use super::class::ClientClass;
 use super::name::ResourceNameError;
 use super::target::Target;
-use super::{Kind, Lookup};
+use super::{Encoded, Kind, Lookup};
 
 /// How many watchers are notified before yielding to the tasks they woke. Small enough that neither the next change nor
 /// the last watcher waits for thousands of tasks, and that responses are sent while still in the CPU cache. Large
@@ -143,6 +143,8 @@ struct Key {
     class: ClientClass,
     /// See [`Dialer::static_clusters`].
     static_clusters: bool,
+    /// See [`Dialer::tls`].
+    tls: Option<Box<[u8]>>,
 }
 
 /// What else decides the resources that a client gets.
@@ -152,6 +154,8 @@ pub(crate) struct Dialer<'a> {
     pub(crate) namespace: Option<&'a str>,
     /// Whether its clusters are in its bootstrap. Its routes can then refer only to the backends' own names.
     pub(crate) static_clusters: bool,
+    /// The encoded fields with which a gateway calls this cluster over TLS.
+    pub(crate) tls: Option<&'a [u8]>,
 }
 
 struct Resource {
@@ -297,7 +301,7 @@ impl ResourceCache {
     pub(crate) fn watch_in(
         &self,
         wanted: Wanted<'_>,
-        Dialer { namespace, static_clusters }: Dialer<'_>,
+        Dialer { namespace, static_clusters, tls }: Dialer<'_>,
         watcher: &Arc<dyn Watcher>,
     ) -> (Lookup, Option<Watch>) {
         let Wanted { kind, name, client, class } = wanted;
@@ -311,7 +315,8 @@ impl ResourceCache {
         };
         // All classes get the same endpoints.
         let class = if kind == Kind::Eds { ClientClass::Unknown } else { class };
-        let key = Key { kind, name: name.clone(), class, static_clusters: static_clusters && kind == Kind::Rds };
+        let tls = tls.filter(|_| kind == Kind::Cds).map(Box::from);
+        let key = Key { kind, name: name.clone(), class, static_clusters: static_clusters && kind == Kind::Rds, tls };
         loop {
             let topic = self.shared.topic(&leg);
             let mut state = topic.state.lock();
@@ -393,7 +398,11 @@ impl Shared {
         // The routes of a service do not apply to calls to one of its endpoints.
         let (served, routes) = one.as_ref().map_or((served, routes), |one| (one, &Routes::None));
         let resolved = (!key.static_clusters).then_some(&resolved[..]);
-        let lookup = build_target(key.kind, &key.name, Some(parsed), served, routes, resolved, key.class);
+        let mut lookup = build_target(key.kind, &key.name, Some(parsed), served, routes, resolved, key.class);
+        if let (Lookup::Present(cluster), Some(tls)) = (&mut lookup, &key.tls) {
+            *cluster =
+                Encoded::cluster(key.name.clone(), cluster.assignment().clone(), &[&cluster.bytes()[..], tls].concat());
+        }
         if matches!(lookup, Lookup::Present(_) | Lookup::Absent(Some(_))) {
             self.encodes.fetch_add(1, Ordering::Relaxed);
         }

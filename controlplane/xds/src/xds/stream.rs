@@ -390,6 +390,7 @@ impl<V: Wire> State<V> {
             }
         }
         let static_clusters = kind == Kind::Rds && !changes.added.is_empty() && self.has_static_clusters();
+        let gateway = self.membership.as_ref().and_then(Joined::resources);
         for name in changes.added {
             self.inbox.forget(kind, &name);
             if let Entry::Vacant(new) = self.watches.entry((kind, name.clone())) {
@@ -402,7 +403,8 @@ impl<V: Wire> State<V> {
                 continue;
             }
             let wanted = Wanted { kind, name: &name, client: &self.identity.locality, class: self.identity.class };
-            let dialer = Dialer { namespace: self.namespace.as_deref(), static_clusters };
+            let tls = gateway.as_ref().and_then(|gateway| Some(&gateway.cluster_tls.get(&name)?[..]));
+            let dialer = Dialer { namespace: self.namespace.as_deref(), static_clusters, tls };
             let (lookup, watch) = self.shared.cache.watch_in(wanted, dialer, &self.watcher);
             self.protocol.update(kind, &name, lookup);
             if let Some(watch) = watch {
@@ -458,11 +460,15 @@ impl<V: Wire> State<V> {
         if news.is_empty() && gateway.is_none() {
             return Ok(());
         }
+        news.for_each(|(kind, name), lookup| self.protocol.update(kind, &name, lookup));
         if let (Some(resources), Some(joined)) = (gateway, &mut self.membership) {
+            let is_watched = |name: &&Arc<str>| self.watches.contains_key(&(Kind::Cds, Arc::clone(name)));
+            let changed =
+                Vec::from_iter(resources.changed_tls(joined.resources().as_deref()).filter(is_watched).cloned());
             joined.take(resources);
+            self.follow(Kind::Cds, Changes { added: changed.clone(), removed: changed });
             self.follow_gateway();
         }
-        news.for_each(|(kind, name), lookup| self.protocol.update(kind, &name, lookup));
         if !self.protocol.is_dirty() {
             self.forget_unsent();
         } else if self.flush_at.is_none() {

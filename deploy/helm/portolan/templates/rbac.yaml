@@ -81,7 +81,7 @@ rules:
     resources: [gatewayclasses/status, gateways/status]
     verbs: [patch]
   - apiGroups: [""]
-    resources: [secrets]
+    resources: [secrets, configmaps]
     verbs: [list, watch]
   {{- end }}
 ---

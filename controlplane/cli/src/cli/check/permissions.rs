@@ -127,6 +127,8 @@ pub(super) const GATEWAYS: &[Right<'static>] = &[
     everywhere("watch", "gateway.networking.k8s.io", "backendtlspolicies"),
     everywhere("list", "", "secrets"),
     everywhere("watch", "", "secrets"),
+    everywhere("list", "", "configmaps"),
+    everywhere("watch", "", "configmaps"),
 ];
 
 /// The subject of an access review.

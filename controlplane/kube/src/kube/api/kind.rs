@@ -16,6 +16,7 @@ pub(crate) enum Kind {
     GrpcRoute,
     ReferenceGrant,
     Secret,
+    ConfigMap,
     ServiceImport,
     Namespace,
     BackendTlsPolicy,
@@ -37,6 +38,7 @@ impl Kind {
             Self::GrpcRoute => "grpcroutes.gateway.networking.k8s.io",
             Self::ReferenceGrant => "referencegrants.gateway.networking.k8s.io",
             Self::Secret => "secrets",
+            Self::ConfigMap => "configmaps",
             Self::ServiceImport => "serviceimports.multicluster.x-k8s.io",
             Self::Namespace => "namespaces",
             Self::BackendTlsPolicy | Self::BackendTlsPolicyAlpha => "backendtlspolicies.gateway.networking.k8s.io",
@@ -57,6 +59,7 @@ impl Kind {
             // Gateway API releases before 1.5 serve no newer version of this kind.
             Self::ReferenceGrant => ("gateway.networking.k8s.io/v1beta1", "ReferenceGrant"),
             Self::Secret => ("v1", "Secret"),
+            Self::ConfigMap => ("v1", "ConfigMap"),
             Self::ServiceImport => ("multicluster.x-k8s.io/v1alpha1", "ServiceImport"),
             Self::Namespace => ("v1", "Namespace"),
             Self::BackendTlsPolicy => ("gateway.networking.k8s.io/v1", "BackendTLSPolicy"),
@@ -72,6 +75,7 @@ impl Kind {
             Self::Node
                 | Self::Pod
                 | Self::Secret
+                | Self::ConfigMap
                 | Self::ServiceImport
                 | Self::Namespace
                 | Self::BackendTlsPolicy

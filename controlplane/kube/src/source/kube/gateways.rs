@@ -8,28 +8,28 @@ use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::DynamicObject;
 use kube::runtime::watcher::Event;
+use portolan_core::gateway::backend_tls::{CA_KEY, TlsTarget, targets};
 use portolan_core::gateway::objects::{
     CONTROLLER, Certificate, Class, Classes, CleartextHttp2, GatewayObjects, GatewaySpec, GrantSpec, GrpcRule,
     HttpRule, Metadata, Object as GatewayObject, ObjectName, RouteSpec, TLS_SECRET,
 };
-use portolan_core::gateway::snapshot::{BackendTlsSpec, Labels, Selectors, Snapshot, TlsTarget};
+use portolan_core::gateway::options;
+use portolan_core::gateway::snapshot::{Labels, Selectors, Snapshot, is_http2};
 use serde::de::DeserializeOwned;
 
 use super::project::Projected;
 use super::state::{Kept, Name, Noted, Object};
 use crate::kube::api::kind::Kind;
 
-/// The `appProtocol` of a port that serves cleartext HTTP/2.
-const CLEARTEXT_HTTP2: &str = "kubernetes.io/h2c";
-
 /// The kinds that the routes of Services need. They are always watched.
 pub(super) const OF_SERVICES: [Kind; 3] = [Kind::HttpRoute, Kind::GrpcRoute, Kind::ServiceImport];
 /// The additional kinds that gateways need.
-pub(super) const OF_GATEWAYS: [Kind; 7] = [
+pub(super) const OF_GATEWAYS: [Kind; 8] = [
     Kind::GatewayClass,
     Kind::Gateway,
     Kind::ReferenceGrant,
     Kind::Secret,
+    Kind::ConfigMap,
     Kind::Namespace,
     Kind::BackendTlsPolicy,
     Kind::BackendTlsPolicyAlpha,
@@ -38,15 +38,19 @@ pub(super) const OF_GATEWAYS: [Kind; 7] = [
 /// A Gateway API object, reduced to the fields that are used.
 type Spec<S> = Arc<GatewayObject<S>>;
 
+/// A Gateway, with the namespace selectors of its listeners and Portolan's annotations.
+type Gateway = (Spec<GatewaySpec>, Selectors, Labels);
+
 /// An event from one watch.
 #[derive(Debug)]
 pub(super) enum Seen {
     Class(Event<Object<Class>>),
-    Gateway(Event<Object<(Spec<GatewaySpec>, Selectors)>>),
+    Gateway(Event<Object<Gateway>>),
     HttpRoute(Event<Object<Spec<RouteSpec<HttpRule>>>>),
     GrpcRoute(Event<Object<Spec<RouteSpec<GrpcRule>>>>),
     Grant(Event<Object<Spec<GrantSpec>>>),
     Secret(Event<Object<Arc<Certificate>>>),
+    CaBundle(Event<Object<Arc<String>>>),
     /// Ports that speak HTTP/2 in plain text.
     Import(Event<Object<Vec<u16>>>),
     Namespace(Event<Object<Labels>>),
@@ -63,6 +67,7 @@ impl Seen {
             Self::GrpcRoute(_) => Kind::GrpcRoute,
             Self::Grant(_) => Kind::ReferenceGrant,
             Self::Secret(_) => Kind::Secret,
+            Self::CaBundle(_) => Kind::ConfigMap,
             Self::Import(_) => Kind::ServiceImport,
             Self::Namespace(_) => Kind::Namespace,
             Self::BackendTls(_) => Kind::BackendTlsPolicy,
@@ -79,6 +84,7 @@ impl Seen {
                 | Self::GrpcRoute(Event::Init)
                 | Self::Grant(Event::Init)
                 | Self::Secret(Event::Init)
+                | Self::CaBundle(Event::Init)
                 | Self::Import(Event::Init)
                 | Self::Namespace(Event::Init)
                 | Self::BackendTls(Event::Init)
@@ -91,11 +97,12 @@ impl Seen {
 #[derive(Debug, Default)]
 pub(super) struct Gateways {
     classes: Kept<Class>,
-    gateways: Kept<(Spec<GatewaySpec>, Selectors)>,
+    gateways: Kept<Gateway>,
     http_routes: Kept<Spec<RouteSpec<HttpRule>>>,
     grpc_routes: Kept<Spec<RouteSpec<GrpcRule>>>,
     grants: Kept<Spec<GrantSpec>>,
     secrets: Kept<Arc<Certificate>>,
+    ca_bundles: Kept<Arc<String>>,
     imports: Kept<Vec<u16>>,
     namespaces: Kept<Labels>,
     backend_tls: Kept<Vec<TlsTarget>>,
@@ -112,6 +119,7 @@ impl Gateways {
             Seen::GrpcRoute(event) => !self.grpc_routes.take(event).is_empty(),
             Seen::Grant(event) => !self.grants.take(event).is_empty(),
             Seen::Secret(event) => !self.secrets.take(event).is_empty(),
+            Seen::CaBundle(event) => !self.ca_bundles.take(event).is_empty(),
             Seen::Import(event) => !self.imports.take(event).is_empty(),
             Seen::Namespace(event) => !self.namespaces.take(event).is_empty(),
             Seen::BackendTls(event) => !self.backend_tls.take(event).is_empty(),
@@ -128,6 +136,7 @@ impl Gateways {
             Kind::GrpcRoute => self.grpc_routes.listed,
             Kind::ReferenceGrant => self.grants.listed,
             Kind::Secret => self.secrets.listed,
+            Kind::ConfigMap => self.ca_bundles.listed,
             Kind::ServiceImport => self.imports.listed,
             Kind::Namespace => self.namespaces.listed,
             Kind::BackendTlsPolicy => self.backend_tls.listed,
@@ -151,7 +160,7 @@ impl Gateways {
         let objects = GatewayObjects {
             synced: true,
             classes: Classes(classes.collect()),
-            gateways: self.gateways.objects.iter().map(|(name, (it, _))| (object_name(name), it.clone())).collect(),
+            gateways: self.gateways.objects.iter().map(|(name, (it, ..))| (object_name(name), it.clone())).collect(),
             http_routes: by_name(&self.http_routes),
             grpc_routes: by_name(&self.grpc_routes),
             grants: by_name(&self.grants),
@@ -161,7 +170,9 @@ impl Gateways {
         let policies = self.backend_tls_alpha.objects.iter().chain(&self.backend_tls.objects);
         Snapshot {
             objects: Arc::new(objects),
-            selectors: self.gateways.objects.iter().map(|(name, (_, it))| (object_name(name), it.clone())).collect(),
+            selectors: self.gateways.objects.iter().map(|(name, (_, it, _))| (object_name(name), it.clone())).collect(),
+            annotations: self.gateways.objects.iter().map(|(name, (.., it))| (object_name(name), it.clone())).collect(),
+            ca_bundles: by_name(&self.ca_bundles),
             namespaces: self
                 .namespaces
                 .objects
@@ -208,15 +219,22 @@ pub(super) fn spec<S: DeserializeOwned>(mut object: DynamicObject) -> Projected<
     Projected::of(spec.map(|spec| Some(Arc::new(GatewayObject { metadata: metadata(object.metadata), spec }))))
 }
 
-/// A Gateway, with the namespace selectors of its listeners.
-pub(super) fn gateway(object: DynamicObject) -> Projected<(Spec<GatewaySpec>, Selectors)> {
+pub(super) fn gateway(object: DynamicObject) -> Projected<Gateway> {
     let selectors = spec::<Selectors>(object.clone()).kept;
-    Projected::of(spec(object).kept.and_then(|gateway| Ok(gateway.zip(selectors?.map(|it| it.spec.clone())))))
+    let mut annotations = object.metadata.annotations.clone().unwrap_or_default();
+    annotations.retain(|key, _| key.starts_with(options::PREFIX));
+    let both = spec(object).kept.and_then(|gateway| Ok(gateway.zip(selectors?)));
+    Projected::of(both.map(|both| both.map(|(gateway, selectors)| (gateway, selectors.spec.clone(), annotations))))
+}
+
+/// The CA certificates of a ConfigMap, if it has some.
+pub(super) fn ca_bundle(object: DynamicObject) -> Projected<Arc<String>> {
+    Projected::of(Ok(object.data["data"][CA_KEY].as_str().map(|pem| Arc::new(pem.to_owned()))))
 }
 
 /// The targets of a BackendTLSPolicy.
 pub(super) fn backend_tls(object: DynamicObject) -> Projected<Vec<TlsTarget>> {
-    Projected::of(spec::<BackendTlsSpec>(object).kept.map(|policy| policy.map(|it| it.spec.clone().targets())))
+    Projected::of(spec(object).kept.map(|policy| policy.as_ref().map(targets)))
 }
 
 /// The labels of a Namespace.
@@ -259,13 +277,9 @@ pub(super) fn secret(object: Secret) -> Projected<Arc<Certificate>> {
 /// A ServiceImport's ports that speak HTTP/2 in plain text, if it has any.
 pub(super) fn import(object: DynamicObject) -> Projected<Vec<u16>> {
     let ports = object.data.get("spec").and_then(|spec| spec["ports"].as_array());
-    let ports = ports.into_iter().flatten().filter(|port| is_cleartext_http2(port["appProtocol"].as_str()));
+    let ports = ports.into_iter().flatten().filter(|port| is_http2(port["appProtocol"].as_str()));
     let ports: Vec<u16> = ports.filter_map(|port| u16::try_from(port["port"].as_u64()?).ok()).collect();
     Projected::of(Ok((!ports.is_empty()).then_some(ports)))
-}
-
-pub(super) fn is_cleartext_http2(app_protocol: Option<&str>) -> bool {
-    app_protocol == Some(CLEARTEXT_HTTP2)
 }
 
 #[cfg(test)]
@@ -301,7 +315,7 @@ mod tests {
         serde_json::from_value(body).unwrap()
     }
 
-    fn edge(port: u32) -> Object<(Spec<GatewaySpec>, Selectors)> {
+    fn edge(port: u32) -> Object<Gateway> {
         let listener = json!({"name": "web", "port": port, "protocol": "HTTP",
             "allowedRoutes": {"namespaces": {"from": "Selector", "selector": {"matchLabels": {"tier": "public"}}}}});
         let spec_of = json!({"gatewayClassName": "portolan", "listeners": [listener]});

@@ -6,10 +6,10 @@ use std::net::IpAddr;
 use k8s_openapi::api::core::v1 as core;
 use k8s_openapi::api::discovery::v1 as discovery;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use portolan_core::gateway::snapshot::is_http2;
 use portolan_topology::names::{ServiceId, ZoneName};
 use portolan_topology::service::{Health, Port};
 
-use super::gateways::is_cleartext_http2;
 use crate::source::details::{Routing, Unapplied};
 use crate::source::objects::{
     Location, Locations, NODE_ZONE, SERVICE_NAME, Service, Settings, Slice, SliceEndpoint, SlicePort, families, health,
@@ -71,7 +71,7 @@ fn read_service(object: &core::Service, odd: &mut Vec<String>) -> Result<Option<
             return Err(format!("duplicate port {number}"));
         }
         ports.push(Port { number, name: port_name(port.name.as_deref()) });
-        cleartext_http2.extend(is_cleartext_http2(port.app_protocol.as_deref()).then_some(number));
+        cleartext_http2.extend(is_http2(port.app_protocol.as_deref()).then_some(number));
     }
     let families = families(spec.ip_families.iter().flatten());
     Ok(Some(ServiceObject { joined: Service { id, families, ports, settings, unapplied }, cleartext_http2 }))

@@ -74,7 +74,9 @@ pub(super) fn all(config: &KubeConfig, mut rng: StdRng) -> Updates {
     }
     let mut of = |kind| {
         let api: Api<DynamicObject> = Api::all_with(client(kind), &kind.api_resource());
-        (kind, watcher(api, settings()).backoff(retry()))
+        // A ConfigMap may hold 1 MiB.
+        let page = if kind == Kind::ConfigMap { PAGE / 10 } else { PAGE };
+        (kind, watcher(api, settings().page_size(page)).backoff(retry()))
     };
     let imports = of(Kind::ServiceImport);
     let (http, grpc) = (of(Kind::HttpRoute), of(Kind::GrpcRoute));
@@ -86,6 +88,7 @@ pub(super) fn all(config: &KubeConfig, mut rng: StdRng) -> Updates {
             gateway(of(Kind::GatewayClass), gateways::class, Seen::Class),
             gateway(of(Kind::Gateway), gateways::gateway, Seen::Gateway),
             gateway(of(Kind::ReferenceGrant), gateways::spec, Seen::Grant),
+            gateway(of(Kind::ConfigMap), gateways::ca_bundle, Seen::CaBundle),
             gateway(of(Kind::Namespace), gateways::namespace, Seen::Namespace),
             gateway(of(Kind::BackendTlsPolicy), gateways::backend_tls, Seen::BackendTls),
             gateway(of(Kind::BackendTlsPolicyAlpha), gateways::backend_tls, Seen::BackendTlsAlpha),

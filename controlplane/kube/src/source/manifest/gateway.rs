@@ -8,7 +8,8 @@ use std::sync::Arc;
 use portolan_core::gateway::objects::{
     CLASS, CleartextHttp2, GROUP, GatewayObjects, Metadata, Object, ObjectName, SecretObject, TLS_SECRET,
 };
-use portolan_core::gateway::snapshot::{BackendTlsSpec, Selectors, Snapshot};
+use portolan_core::gateway::snapshot::{Selectors, Snapshot, is_http2};
+use portolan_core::gateway::{backend_tls, options};
 use portolan_topology::diagnostic::Report;
 use portolan_topology::document::{Document, Fields};
 use portolan_topology::names::ServiceId;
@@ -17,8 +18,10 @@ use serde::de::DeserializeOwned;
 
 use super::{Manifest, MetadataObject, Services};
 
-/// The only `appProtocol` value that has an effect.
-const CLEARTEXT_HTTP2: &str = "kubernetes.io/h2c";
+#[derive(Deserialize)]
+struct Named {
+    metadata: Metadata,
+}
 
 /// The fields of a Service or ServiceImport that gateways need.
 #[derive(Deserialize)]
@@ -64,18 +67,30 @@ pub(super) fn add(
                 insert(&mut objects.gateways, kind, document, report);
                 if !report.has_errors() {
                     let read = document.read_into::<Object<Selectors>>(Fields::KnownWithin("selector"), report);
-                    snapshot.selectors.extend(read.map(|read| (read.metadata.object_name(), read.spec)));
+                    if let Some((read, MetadataObject { metadata })) = read.zip(document.read_into(Fields::Any, report))
+                    {
+                        let ours = metadata.annotations.into_iter().filter(|(key, _)| key.starts_with(options::PREFIX));
+                        let name = read.metadata.object_name();
+                        snapshot.annotations.insert(name.clone(), ours.map(|(key, text)| (key, text.value)).collect());
+                        snapshot.selectors.insert(name, read.spec);
+                    }
                 }
             }
         },
         // Match any letter case and version: ignoring the policy would send requests in plain text.
         _ if kind.trim().eq_ignore_ascii_case("BackendTLSPolicy") => {
-            if let Some(Object::<BackendTlsSpec> { metadata, spec }) = document.read_into(Fields::Any, report) {
-                let targets = spec.targets();
+            if let Some(policy) = document.read_into(Fields::KnownWithin("validation"), report).map(Arc::new) {
+                let targets = backend_tls::targets(&policy);
                 if targets.is_empty() {
                     report.error(document.span(), "the BackendTLSPolicy has no `targetRefs`");
                 }
-                snapshot.backend_tls.entry(metadata.object_name()).or_default().extend(targets);
+                snapshot.backend_tls.entry(policy.metadata.object_name()).or_default().extend(targets);
+            }
+        }
+        "ConfigMap" if version == "v1" => {
+            let Some(pem) = document.text_at(&["data", backend_tls::CA_KEY]) else { return false };
+            if let Some(Named { metadata }) = document.read_into(Fields::Any, report) {
+                snapshot.ca_bundles.insert(metadata.object_name(), Arc::new(pem.value.to_owned()));
             }
         }
         "Namespace" if version == "v1" => {
@@ -110,7 +125,7 @@ pub(super) fn add(
 pub(super) fn add_ports(objects: &mut GatewayObjects, imported: bool, document: &Document, report: &mut Report) {
     let Some(WithPorts { metadata, spec }) = document.read_into(Fields::Any, report) else { return };
     let object = metadata.object_name();
-    let http2 = spec.ports.into_iter().filter(|port| port.app_protocol.as_deref() == Some(CLEARTEXT_HTTP2));
+    let http2 = spec.ports.into_iter().filter(|port| is_http2(port.app_protocol.as_deref()));
     objects.cleartext_http2.extend(http2.map(|Port { port, .. }| CleartextHttp2 {
         imported,
         object: object.clone(),
@@ -171,13 +186,11 @@ pub(crate) fn snapshot<'a>(
     let (objects, repeated) = join(files.iter().map(|(file, it)| (*file, &*it.objects)), synced);
     let mut all = Snapshot { objects: Arc::new(objects), ..Snapshot::default() };
     for (_, file) in files {
-        let Snapshot { objects: _, selectors, namespaces, backend_tls } = file.clone();
-        for (gateway, selectors) in selectors {
-            all.selectors.entry(gateway).or_insert(selectors);
-        }
-        for (name, labels) in namespaces {
-            all.namespaces.entry(name).or_insert(labels);
-        }
+        let Snapshot { objects: _, selectors, annotations, namespaces, backend_tls, ca_bundles } = file.clone();
+        merge(&mut all.selectors, &selectors);
+        merge(&mut all.annotations, &annotations);
+        merge(&mut all.namespaces, &namespaces);
+        merge(&mut all.ca_bundles, &ca_bundles);
         for (policy, targets) in backend_tls {
             all.backend_tls.entry(policy).or_default().extend(targets);
         }
@@ -193,7 +206,7 @@ pub(crate) fn snapshot<'a>(
     (all, repeated)
 }
 
-fn merge<T>(all: &mut BTreeMap<ObjectName, Arc<T>>, more: &BTreeMap<ObjectName, Arc<T>>) -> Vec<ObjectName> {
+fn merge<K: Ord + Clone, V: Clone>(all: &mut BTreeMap<K, V>, more: &BTreeMap<K, V>) -> Vec<K> {
     let mut repeated = Vec::new();
     for (name, object) in more {
         if all.contains_key(name) {

@@ -44,7 +44,7 @@ impl Plane {
     /// Plans `text` and returns the resources that a newly connected Envoy gets.
     fn serves(&mut self, text: &str) -> Option<Arc<GatewayResources>> {
         let planned = self.stage.plan(&snapshot(text), &FakeCatalog::default(), &place("a"));
-        self.book.replace(self.stage.serve(planned));
+        self.book.replace(self.stage.serve(planned, &snapshot(text)));
         let watcher: Arc<dyn GatewayWatcher> = Arc::new(Heard::default());
         self.book.watch(&ObjectName::new("shop", "edge"), &watcher).0
     }

@@ -7,11 +7,16 @@ mod route;
 mod secret;
 #[cfg(test)]
 mod tests;
+mod tls;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use bytes::Bytes;
+use portolan_core::gateway::backend_tls::BackendTls;
+use portolan_core::gateway::hostname::Hostname;
 use portolan_core::gateway::objects::ObjectName;
+use portolan_core::gateway::options::Options;
 use portolan_core::gateway::plan::{Action, Backend, GatewayPlan, PortPlan, Site, Upstream};
 use portolan_topology::policy::EffectivePolicy;
 use prost::Message;
@@ -29,6 +34,8 @@ pub struct GatewayResources {
     own: BTreeMap<(Kind, Arc<str>), Lookup>,
     /// The clusters that its routes lead to.
     clusters: BTreeSet<Arc<str>>,
+    /// The encoded fields that are added to each cluster that is called over TLS.
+    pub(crate) cluster_tls: BTreeMap<Arc<str>, Bytes>,
     /// The backends that its routes give a weight.
     pub(crate) weighted: BTreeSet<Backend>,
 }
@@ -38,16 +45,29 @@ impl GatewayResources {
     /// have. Where a rule sets no timeout or retries, the policy of its first backend applies.
     #[must_use]
     pub fn new(plan: &GatewayPlan, pending: &BTreeSet<Backend>, policy_of: PolicyOf<'_>) -> Self {
+        let options = Options { addresses: Vec::from_iter(plan.address), ..Options::default() };
+        Self::with(plan, &options, &BTreeMap::new(), pending, policy_of)
+    }
+
+    /// Like [`GatewayResources::new`], with the settings that the released plan has no fields for.
+    pub(crate) fn with(
+        plan: &GatewayPlan,
+        options: &Options,
+        backend_tls: &BTreeMap<Backend, BackendTls>,
+        pending: &BTreeSet<Backend>,
+        policy_of: PolicyOf<'_>,
+    ) -> Self {
         let mut resources = Self::default();
         for (port, served) in &plan.ports {
             let name = listener_name(&plan.name, *port);
-            resources.add(Kind::Lds, &name, &listener::listener(&name, plan, *port, served));
+            resources.add(Kind::Lds, &name, &listener::listener(&name, options, *port, served));
             match served {
-                PortPlan::Http(site) => resources.add_site(&name, site, pending, policy_of),
+                PortPlan::Http(site) => resources.add_site(&name, site, &[], pending, policy_of),
                 PortPlan::Https(sites) => {
+                    let hostnames = Vec::from_iter(sites.iter().map(|tls| &tls.hostname));
                     for tls in sites {
                         let name = tls_routes_name(&name, &tls.listener);
-                        resources.add_site(&name, &tls.site, pending, policy_of);
+                        resources.add_site(&name, &tls.site, &hostnames, pending, policy_of);
                         for secret in tls.certificates.iter().filter(|it| !plan.certificates.contains_key(*it)) {
                             // An Envoy keeps the certificate that it has.
                             resources.own.insert((Kind::Sds, secret_name(secret).into()), Lookup::Unknown);
@@ -60,7 +80,12 @@ impl GatewayResources {
             let name = secret_name(secret);
             resources.add(Kind::Sds, &name, &secret::secret(&name, certificate));
         }
-        resources.clusters = plan.upstreams().into_iter().map(|upstream| cluster_name(upstream).into()).collect();
+        for upstream in plan.upstreams() {
+            let name: Arc<str> = cluster_name(upstream).into();
+            let fields = backend_tls.get(&upstream.backend).map(|it| tls::cluster_fields(it, upstream.http2));
+            resources.cluster_tls.extend(fields.map(|fields| (name.clone(), fields)));
+            resources.clusters.insert(name);
+        }
         for route in plan.ports.values().flat_map(PortPlan::sites).flat_map(|site| site.hosts.values().flatten()) {
             let Action::Forward(forward) = &route.action else { continue };
             let weighted = forward.shares.iter().filter(|share| share.weight > 0);
@@ -75,11 +100,18 @@ impl GatewayResources {
         self.own.insert((kind, name), Lookup::Present(encoded));
     }
 
-    fn add_site(&mut self, name: &str, site: &Site, pending: &BTreeSet<Backend>, policy_of: PolicyOf<'_>) {
+    fn add_site(
+        &mut self,
+        name: &str,
+        site: &Site,
+        others: &[&Hostname],
+        pending: &BTreeSet<Backend>,
+        policy_of: PolicyOf<'_>,
+    ) {
         if site.upstreams().any(|upstream| pending.contains(&upstream.backend)) {
             self.own.insert((Kind::Rds, name.into()), Lookup::Unknown);
         } else {
-            self.add(Kind::Rds, name, &route::configuration(name, site, policy_of));
+            self.add(Kind::Rds, name, &route::configuration(name, site, others, policy_of));
         }
     }
 
@@ -95,6 +127,13 @@ impl GatewayResources {
             return self.clusters.clone();
         }
         self.own.keys().filter(|(of, _)| *of == kind).map(|(_, name)| name.clone()).collect()
+    }
+
+    /// The clusters whose TLS settings differ from those `before`.
+    pub(crate) fn changed_tls(&self, before: Option<&Self>) -> impl Iterator<Item = &Arc<str>> {
+        self.clusters
+            .iter()
+            .filter(move |name| self.cluster_tls.get(*name) != before.and_then(|it| it.cluster_tls.get(*name)))
     }
 
     /// Looks up a resource.

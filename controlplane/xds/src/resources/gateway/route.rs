@@ -27,7 +27,7 @@ use portolan_core::gateway::plan::{
 use super::super::class::ClientClass;
 use super::super::matching::{proxy_match, regex};
 use super::super::name::NOWHERE;
-use super::super::route::{duration, hash_policy};
+use super::super::route::{duration, every_request, hash_policy};
 use super::super::service_routes::limits;
 use super::{PolicyOf, cluster_name};
 
@@ -36,7 +36,15 @@ use super::{PolicyOf, cluster_name};
 const IDLE: Duration = Duration::from_secs(300);
 
 /// The RouteConfiguration `name`. `policy_of` supplies the settings that a rule leaves unset.
-pub(super) fn configuration(name: &str, site: &Site, policy_of: PolicyOf<'_>) -> RouteConfiguration {
+///
+/// A browser reuses a connection for every host of its certificate. Requests for the hosts of the port's `others`, which
+/// have their own filter chains, get 421, so that it reconnects.
+pub(super) fn configuration(
+    name: &str,
+    site: &Site,
+    others: &[&Hostname],
+    policy_of: PolicyOf<'_>,
+) -> RouteConfiguration {
     let hosts = site.hosts.iter().map(|(host, plans)| {
         let domain = host.to_string();
         VirtualHost {
@@ -46,9 +54,16 @@ pub(super) fn configuration(name: &str, site: &Site, policy_of: PolicyOf<'_>) ->
             ..VirtualHost::default()
         }
     });
+    let misdirected = RouteActionKind::DirectResponse(DirectResponseAction { status: 421, ..Default::default() });
+    let others = others.iter().filter(|host| !site.hosts.contains_key(host)).map(|host| VirtualHost {
+        name: host.to_string(),
+        domains: vec![host.to_string()],
+        routes: vec![every_request(misdirected.clone())],
+        ..VirtualHost::default()
+    });
     RouteConfiguration {
         name: name.to_owned(),
-        virtual_hosts: hosts.collect(),
+        virtual_hosts: hosts.chain(others).collect(),
         ignore_port_in_host_matching: true,
         ..RouteConfiguration::default()
     }

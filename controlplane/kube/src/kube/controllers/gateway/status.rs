@@ -8,6 +8,9 @@ use serde_json::{Map, Value, json};
 
 use super::super::conditions::dated;
 
+/// The features whose conformance tests pass, sorted as the API requires.
+const FEATURES: [&str; 4] = ["GRPCRoute", "Gateway", "HTTPRoute", "ReferenceGrant"];
+
 /// The status patch for one of this controller's GatewayClasses.
 pub(super) fn of_class(parameters: bool, generation: Option<i64>, before: &Value, now: Timestamp) -> Option<Value> {
     let condition = if parameters {
@@ -16,8 +19,11 @@ pub(super) fn of_class(parameters: bool, generation: Option<i64>, before: &Value
     } else {
         Condition::holds("Accepted", "Accepted")
     };
+    let features = FEATURES.iter().map(|name| json!({"name": name})).collect();
     let wanted = conditions(&[condition], generation, &before["conditions"], now);
+    // Two patches, so that an older CRD that refuses the features still gets the conditions.
     changed(before, [("conditions", wanted)])
+        .or(changed(before, [("supportedFeatures", features)]).filter(|_| !parameters))
 }
 
 /// The status patch for one of this controller's Gateways.
