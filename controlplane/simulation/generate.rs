@@ -5,8 +5,8 @@ use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 
 use crate::history::{
-    Call, Cluster, Drain, Event, History, Name, PORTS, PodState, Policy, Route, Scope, Step, Stop, Target, ZONES,
-    canary_of, split,
+    Call, Cluster, Drain, Event, History, Name, PORTS, PodState, Policy, Route, Scope, Step, Stop, TOPOLOGIES, Target,
+    ZONES, canary_of, split,
 };
 
 const SERVICES: [&str; 3] = ["cart.shop", "feed.shop", "pay.bank"];
@@ -54,7 +54,9 @@ pub fn history(seed: u64) -> History {
     let now = |event| Step { wait: 0, event };
     let mut steps: Vec<Step> = draw.setup().into_iter().map(now).collect();
     let count = draw.rng.random_range(2..=6);
-    let features: Vec<Feature> = FEATURES.sample(&mut draw.rng, count).copied().collect();
+    let mut features: Vec<Feature> = FEATURES.sample(&mut draw.rng, count).copied().collect();
+    // Most invariants apply only while something moves calls.
+    features.push(draw.one_of::<Feature>(&[Draw::pod_fault, Draw::drain, Draw::rehearsal]));
     for _ in 0..draw.rng.random_range(4..=16) {
         for event in draw.one_of(&features)(&mut draw) {
             steps.push(Step { wait: draw.one_of(&[0, 0, 1, 1, 2, 5, 12]), event });
@@ -87,8 +89,12 @@ impl Draw {
         }
     }
 
+    /// A service, usually one that has a client.
     fn service(&mut self) -> String {
-        self.one_of(self.services).to_owned()
+        match self.calls.choose(&mut self.rng) {
+            Some(call) if self.rng.random() => call.service.clone(),
+            _ => self.one_of(self.services).to_owned(),
+        }
     }
 
     /// A service, or sometimes its canary.
@@ -120,6 +126,10 @@ impl Draw {
         for namespace in namespaces.into_iter().filter(|_| self.quick_failback) {
             let policy = Some(Policy { quick_failback: true, ..Policy::default() });
             events.push(Event::Policy { at: 0, target: Target::Namespace(namespace), policy });
+        }
+        // Routes and policy affect only what happens after them.
+        for feature in [Self::route, Self::policy] {
+            events.extend(self.maybe(0.4, feature).unwrap_or_default());
         }
         events
     }
@@ -223,7 +233,8 @@ impl Draw {
     }
 
     fn rehearsal(&mut self) -> Vec<Event> {
-        vec![Event::Rehearse { scope: self.scope(), lose: self.rng.random() }]
+        // A prediction is compared only from a state without faults.
+        vec![Event::Heal, Event::Rehearse { scope: self.scope(), lose: self.rng.random() }]
     }
 
     fn recovery(&mut self) -> Vec<Event> {
@@ -240,7 +251,7 @@ impl Draw {
     }
 
     fn topology(&mut self) -> Vec<Event> {
-        let (version, first) = (self.rng.random_range(0..4), self.cluster());
+        let (version, first) = (self.rng.random_range(0..TOPOLOGIES), self.cluster());
         let reached = self.rng.random_range(1..=self.clusters.len());
         (0..reached).map(|n| Event::Topology { cluster: (first + n) % self.clusters.len(), version }).collect()
     }

@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 pub const ZONES: [char; 2] = ['a', 'b'];
 /// The name and number of each port of every Service.
 pub const PORTS: [(&str, u16); 2] = [("grpc", 80), ("admin", 81)];
+/// The number of versions of the topology.
+pub const TOPOLOGIES: usize = 4;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

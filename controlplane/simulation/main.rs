@@ -14,6 +14,7 @@ mod shrink;
 mod system;
 #[cfg(test)]
 mod tests;
+mod validate;
 mod world;
 
 use std::collections::BTreeMap;
@@ -30,6 +31,10 @@ use tracing_subscriber::fmt::format::Writer;
 use self::history::History;
 use self::oracle::{Invariant, Violation};
 use self::run::run;
+
+/// The allocator of `portolan` itself.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// How often a shrunk history is run again, to see how reliably it fails.
 const REPLAYS: usize = 5;
@@ -64,7 +69,12 @@ fn seeds(text: &str) -> Result<Range<u64>, String> {
 
 fn read(file: &Path) -> Result<History, String> {
     let text = std::fs::read_to_string(file).map_err(|error| format!("{}: {error}", file.display()))?;
-    serde_saphyr::from_str(&text).map_err(|error| format!("{}: {error}", file.display()))
+    parse(&text).map_err(|error| format!("{}: {error}", file.display()))
+}
+
+fn parse(text: &str) -> Result<History, String> {
+    let history = serde_saphyr::from_str(text).map_err(|error| error.to_string())?;
+    validate::validate(&history).map(|()| history)
 }
 
 /// YAML with one line for each cluster and step.

@@ -2,7 +2,7 @@ use std::path::Path;
 
 use crate::history::{Event, History};
 use crate::run::run;
-use crate::{generate, read, shrink, to_yaml};
+use crate::{generate, parse, read, shrink, to_yaml};
 
 fn holds(name: &str, history: &History) {
     if let Some(violation) = run(history).violation {
@@ -28,8 +28,15 @@ fn random_histories_hold() {
 #[test]
 fn a_history_is_saved_whole() {
     for history in (0..100).map(generate::history) {
-        assert_eq!(serde_saphyr::from_str::<History>(&to_yaml(&history)).unwrap(), history);
+        assert_eq!(parse(&to_yaml(&history)).unwrap(), history);
     }
+}
+
+#[test]
+fn a_history_that_names_a_missing_cluster_is_refused() {
+    let text =
+        "{seed: 1, clusters: [{region: 0, replicas: 1, voter: true}], steps: [{wait: 0, event: {Backup: {at: 1}}}]}";
+    assert_eq!(parse(text).unwrap_err(), "step 1: there is no cluster 1; expected 0 to 0");
 }
 
 #[test]
