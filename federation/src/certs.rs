@@ -143,6 +143,34 @@ pub fn dev(
     Ok(written)
 }
 
+/// The files of a network gateway's certificate in a folder that [`dev_gateways`] made.
+#[doc(hidden)]
+#[must_use]
+pub fn gateway_files(folder: &Path, cluster: &ClusterName) -> CredentialFiles {
+    files_named(folder, &format!("{cluster}.gateway"))
+}
+
+/// Adds a certificate for each cluster's network gateway to a folder that [`dev`] made, and returns the files. It has no
+/// host names, so no client accepts it from a control plane.
+#[doc(hidden)]
+pub fn dev_gateways(folder: &Path, topology: &Topology, now: jiff::Timestamp) -> Result<Vec<PathBuf>, CertsError> {
+    let ca = files_named(folder, "ca");
+    let key = kept_key(&ca)?.ok_or_else(|| CertsError::CaKey { path: ca.key, why: "it is missing".to_owned() })?;
+    let (ca, mut written) = (authority_of(key, now)?, Vec::new());
+    for cluster in topology.clusters() {
+        let usages = [ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+        let (certificate, key) =
+            issue(&ca, &SpiffeId::of_network_gateway(&topology.name, &cluster.name), &[], &usages, now)?;
+        let files = gateway_files(folder, &cluster.name);
+        for (path, text, secret) in [(files.cert, certificate, false), (files.key, key, true)] {
+            write_file(&path, &text, secret).map_err(|source| CertsError::Write { path: path.clone(), source })?;
+            written.push(path);
+        }
+    }
+    sync_folders(folder, 0).map_err(|source| CertsError::Write { path: folder.to_owned(), source })?;
+    Ok(written)
+}
+
 /// The key of the CA whose files these are, if there is one yet.
 fn kept_key(ca: &CredentialFiles) -> Result<Option<KeyPair>, CertsError> {
     if !ca.cert.exists() && !ca.key.exists() {

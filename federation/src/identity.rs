@@ -63,6 +63,13 @@ impl SpiffeId {
         format!("{SCHEME}{trust_domain}/cluster/{cluster}").parse()
     }
 
+    /// The id of a cluster's network gateway: `spiffe://TRUST-DOMAIN/network-gateway/NAME`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_network_gateway(trust_domain: &str, cluster: &ClusterName) -> Self {
+        Self { trust_domain: trust_domain.into(), path: format!("/network-gateway/{cluster}").into() }
+    }
+
     /// The trust domain, as given.
     #[must_use]
     pub fn trust_domain(&self) -> &str {

@@ -288,7 +288,10 @@ mod tests {
             );
         let ladder = ladder(&text, "us-east-1a/use1-a");
         assert!(ladder.contains("failover 70%              us-west: usw2-a (gateway)  rtt"), "{ladder}");
-        assert!(ladder.ends_with("  !   usw2-b: no route: it is on another network and has no gateway"), "{ladder}");
+        assert!(
+            ladder.ends_with("  !   usw2-b: no route: it is on another network and has no usable gateway"),
+            "{ladder}"
+        );
     }
 
     #[test]

@@ -10,6 +10,8 @@ pub mod fixtures;
 pub mod gateway;
 #[doc(hidden)]
 pub mod measurement;
+#[doc(hidden)]
+pub mod networks;
 pub mod overrides;
 #[doc(hidden)]
 pub mod policy;

@@ -27,11 +27,14 @@ pub type Measurements = BTreeMap<(String, ClusterName), (Instant, Measurement)>;
 pub struct Subject {
     pub scope: Scope,
     services: Option<BTreeSet<ServiceId>>,
+    /// Whether no call may remain.
+    pub is_full: bool,
 }
 
 impl Subject {
     pub fn of(spec: &DrainSpec) -> Self {
-        Self { scope: spec.scope.clone(), services: spec.services.as_ref().map(|all| all.iter().cloned().collect()) }
+        let services = spec.services.as_ref().map(|all| all.iter().cloned().collect());
+        Self { scope: spec.scope.clone(), services, is_full: spec.percent == 100 }
     }
 
     /// The subjects of the Drains that are in effect at `now`, by key.
@@ -42,7 +45,10 @@ impl Subject {
         });
         let active =
             specs.filter(|it| it.start_time.is_none_or(|at| at <= now) && it.end_time.is_none_or(|at| now < at));
-        active.map(Self::of).map(|subject| (subject.key(), subject)).collect()
+        let mut subjects = Vec::from_iter(active.map(Self::of));
+        // Of two with one key, the last is kept.
+        subjects.sort_by_key(|subject| subject.is_full);
+        subjects.into_iter().map(|subject| (subject.key(), subject)).collect()
     }
 
     /// Identifies the subject in all clusters. Other edits of a Drain do not restart its measurement.

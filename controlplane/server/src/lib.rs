@@ -15,6 +15,7 @@ pub mod feedback;
 #[doc(hidden)]
 #[allow(clippy::unwrap_used, reason = "test fixtures, where a panic fails the test")]
 pub mod fixtures;
+mod networks;
 mod run;
 mod summaries;
 pub mod topology_file;

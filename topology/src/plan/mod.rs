@@ -202,7 +202,7 @@ pub struct Omitted {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum OmittedBecause {
-    /// It is on another network and has no gateway.
+    /// It is on another network and has no usable gateway.
     NoRoute,
     /// The policy's `allowedRegions` leave its region out.
     RegionNotAllowed {
@@ -216,7 +216,7 @@ pub enum OmittedBecause {
 impl fmt::Display for OmittedBecause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NoRoute => f.write_str("no route: it is on another network and has no gateway"),
+            Self::NoRoute => f.write_str("no route: it is on another network and has no usable gateway"),
             Self::RegionNotAllowed { region } => write!(f, "region {region} is not in the policy's allowedRegions"),
             Self::NotWeighted => f.write_str("no weight in the policy's clusterWeights"),
         }

@@ -210,7 +210,10 @@ impl<'a> Layout<'a> {
             }
             let direct =
                 (network.is_some() && access.network == network) || destination.locality.cluster == client.cluster;
-            let (unit, weighted) = match (if direct { Some(access.direct) } else { access.gateway }, &access.policy) {
+            let gateway = access
+                .gateway
+                .filter(|_| world.full_policy.is_none_or(|it| !it.lacks_gateway(client, destination.locality)));
+            let (unit, weighted) = match (if direct { Some(access.direct) } else { gateway }, &access.policy) {
                 (Some(unit), Ok(weighted)) => (unit, weighted),
                 (Some(unit), Err(OmittedBecause::NotWeighted)) if cluster_local => (unit, &None),
                 (_, policy) => {

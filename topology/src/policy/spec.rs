@@ -3,7 +3,7 @@
 //! A new field is added here, to the reader and the writer in `document`, and to the Kubernetes definition. It is stored
 //! inside the spec, with `skip_serializing_if`, so that the bytes of a policy without it do not change.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::stay_within::StayWithin;
 use super::{Capacity, Connection, EffectivePolicy, LoadBalancer, LocalityPolicy, OutlierDetection, Retry, TargetRef};
 use crate::feedback::{Mode, Modes};
-use crate::names::RegionName;
+use crate::names::{ClusterName, Locality, RegionName};
 
 /// A TrafficPolicy.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -94,9 +94,17 @@ pub struct Effective {
     pub stay_within: Option<StayWithin>,
     /// The boundary of each region that is in one. [`Self::within`] sets it from the topology.
     pub boundaries: Option<Arc<BTreeMap<RegionName, String>>>,
+    /// The pairs of a client's cluster and a cluster on another network between which no gateway carries these calls.
+    pub no_gateway: BTreeSet<(ClusterName, ClusterName)>,
 }
 
 impl Effective {
+    /// Whether no gateway carries calls from `client` to `destination`, although the topology lists one.
+    #[must_use]
+    pub fn lacks_gateway(&self, client: &Locality, destination: &Locality) -> bool {
+        !self.no_gateway.is_empty() && self.no_gateway.contains(&(client.cluster.clone(), destination.cluster.clone()))
+    }
+
     /// Overrides the fields that `spec` sets.
     pub(super) fn merge(&mut self, spec: &TrafficPolicySpec) {
         let base = &mut self.base;

@@ -104,15 +104,21 @@ pub(super) enum Certs {
         /// A DNS name or IP address for the clusters' certificates, besides portolan.portolan.svc and the topology's; repeatable
         #[arg(long = "name", value_name = "NAME")]
         names: Vec<String>,
+        /// Also write CLUSTER.gateway.pem and CLUSTER.gateway-key.pem, for each cluster's network gateway
+        #[arg(long)]
+        network_gateways: bool,
     },
 }
 
 impl Certs {
     pub(super) fn run(&self) -> Result<(), Failure> {
-        let Self::Dev { dir, topology, names } = self;
+        let Self::Dev { dir, topology, names, network_gateways } = self;
         let (topology, _) = Topology::parse(&topology.display().to_string(), &topology_file::read(topology)?)?;
         let names: Vec<_> = names.iter().filter(|name| *name != SERVICE).cloned().chain([SERVICE.to_owned()]).collect();
-        let written = portolan_federation::certs::dev(dir, &topology, &names, Timestamp::now())?;
+        let mut written = portolan_federation::certs::dev(dir, &topology, &names, Timestamp::now())?;
+        if *network_gateways {
+            written.extend(portolan_federation::certs::dev_gateways(dir, &topology, Timestamp::now())?);
+        }
         let lines: Vec<_> = written.iter().map(|path| path.display().to_string()).collect();
         output::print(&lines.join("\n"));
         Ok(())

@@ -2,6 +2,7 @@
 //! Pure, except that it reads the clock for the age of a recovery.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::num::NonZeroU32;
 
 use portolan_federation::model::{Fact, RemoteCluster};
@@ -15,6 +16,7 @@ use super::inputs::Inputs;
 use super::ports::Reference;
 use super::ports::counts::{RemotePort, fewer};
 use super::served::NameScope;
+use crate::networks::{Destination, Inbound};
 
 /// One service port, as seen from a client's locality.
 #[derive(Debug, Clone, PartialEq)]
@@ -165,9 +167,9 @@ impl Join<'_> {
         let Some(cluster) = self.inputs.topology.cluster(name) else { return };
         let service = remote.and_then(|remote| remote.services.get(&self.key.service));
         let Some(number) = self.number_in(service.map_or(&[], |service| &service.ports)) else { return };
-        // A gateway selects the port by the number that the client dialed.
+        // A hand-written gateway selects the port by the number that the client dialed.
         let through_gateways = self.through_gateways(cluster);
-        if through_gateways && number != self.key.port {
+        if through_gateways && number != self.key.port && self.inputs.networks.inbound(name) != Inbound::Managed {
             return;
         }
         let port = RemotePort::find(self.inputs, name, &self.key.service, number);
@@ -178,7 +180,7 @@ impl Join<'_> {
         }
         let by_zone = port.map(|port| port.zones()).unwrap_or_default();
         if through_gateways {
-            self.gateways(cluster, &by_zone);
+            self.gateways(cluster, number, &by_zone);
             return;
         }
         let port = ServicePort { service: self.key.service.clone(), port: number };
@@ -201,14 +203,27 @@ impl Join<'_> {
         client.is_some_and(|client| client.network != cluster.network)
     }
 
-    /// Adds a cluster on another network. Its zones are planned from gossiped state, and its gateways are served.
-    fn gateways(&mut self, cluster: &Cluster, by_zone: &BTreeMap<Option<ZoneName>, Fact>) {
+    /// Where the client sends its calls to `port` in a `cluster` on another network.
+    fn gateway_addresses(&self, cluster: &Cluster, port: u16) -> Vec<SocketAddr> {
+        let Inputs { networks, gateways, topology, cluster: own, .. } = self.inputs;
+        if networks.inbound(&cluster.name) != Inbound::Managed {
+            return cluster.gateways.iter().filter_map(|gateway| gateways.get(gateway)).flatten().copied().collect();
+        }
+        let port = ServicePort { service: self.key.service.clone(), port };
+        let outbound = networks.outbound.get(&Destination { cluster: cluster.name.clone(), port });
+        outbound
+            .filter(|_| topology.cluster(own).is_some_and(|own| !self.through_gateways(own)))
+            .cloned()
+            .unwrap_or_default()
+    }
+
+    /// Adds a cluster on another network. Its zones are planned from gossiped state, and gateways are served for them.
+    fn gateways(&mut self, cluster: &Cluster, port: u16, by_zone: &BTreeMap<Option<ZoneName>, Fact>) {
         let zones = || by_zone.iter().filter(|(_, gossip)| gossip.endpoints.total > 0);
         if zones().next().is_none() {
             return;
         }
         let locality = Locality { region: cluster.region.clone(), zone: None, cluster: cluster.name.clone() };
-        let resolved = cluster.gateways.iter().filter_map(|gateway| self.inputs.gateways.get(gateway)).flatten();
         let health = if zones().any(|(_, gossip)| gossip.endpoints.ready > 0) {
             Health::Ready
         } else if zones().any(|(_, gossip)| gossip.endpoints.draining > 0) {
@@ -216,10 +231,12 @@ impl Join<'_> {
         } else {
             Health::NotReady
         };
-        let endpoints: Vec<_> = resolved
-            .map(|address| Endpoint { address: *address, weight: NonZeroU32::MIN, health, shard: None })
+        let endpoints: Vec<_> = self
+            .gateway_addresses(cluster, port)
+            .into_iter()
+            .map(|address| Endpoint { address, weight: NonZeroU32::MIN, health, shard: None })
             .collect();
-        // If the topology lists no gateway, the planner reports that there is no route. If a gateway has not resolved
+        // If the topology lists no gateway, the planner reports that there is no route. If a gateway has no address
         // yet, the locality is marked as waiting.
         let cannot_be_served = endpoints.is_empty() && !cluster.gateways.is_empty();
         if !cannot_be_served || self.keep_waiting {
@@ -321,6 +338,7 @@ spec:
             policy: None,
             demand: Arc::default(),
             gateways: Arc::default(),
+            networks: Arc::default(),
         }
     }
 

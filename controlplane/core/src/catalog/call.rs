@@ -127,7 +127,7 @@ pub(crate) fn can_use(topology: &Topology, policy: &Effective, client: &Locality
         let clusters = topology.cluster(&client.cluster).zip(topology.cluster(&destination.cluster));
         clusters.is_some_and(|(from, to)| from.network == to.network || !to.gateways.is_empty())
     };
-    policy.allows(client, destination) && is_weighted && is_reachable()
+    policy.allows(client, destination) && is_weighted && is_reachable() && !policy.lacks_gateway(client, destination)
 }
 
 /// A backend as a rule lists it.

@@ -57,7 +57,16 @@ pub struct Streams {
 impl Inputs {
     fn without_policy(&self) -> model::Inputs {
         let Self { cluster, topology, local, remote, demand, gateways, .. } = self.clone();
-        model::Inputs { cluster, topology: Arc::new(topology.into()), local, remote, policy: None, demand, gateways }
+        model::Inputs {
+            cluster,
+            topology: Arc::new(topology.into()),
+            local,
+            remote,
+            policy: None,
+            demand,
+            gateways,
+            networks: Arc::default(),
+        }
     }
 }
 
@@ -121,7 +130,7 @@ impl LiveCatalog {
     /// The snapshots that answers are made from.
     #[must_use]
     pub fn inputs(&self) -> Inputs {
-        let model::Inputs { cluster, topology, local, remote, policy, demand, gateways } = self.snapshot();
+        let model::Inputs { cluster, topology, local, remote, policy, demand, gateways, .. } = self.snapshot();
         Inputs {
             cluster,
             topology: topology.base.clone(),

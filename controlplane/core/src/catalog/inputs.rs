@@ -12,6 +12,8 @@ use portolan_topology::service::{EndpointsByZone, LocalServices};
 use portolan_topology::topology::FullTopology;
 use portolan_topology::view::Liveness;
 
+use crate::networks::Networks;
+
 /// First attempts per second of a cluster's clients, by service and source zone.
 pub type Demand = BTreeMap<(ServiceId, Option<ZoneName>), f64>;
 
@@ -32,6 +34,8 @@ pub struct Inputs {
     pub demand: Arc<Demand>,
     /// What the gateways' names resolve to, by `HOST:PORT`.
     pub gateways: Arc<BTreeMap<String, Vec<SocketAddr>>>,
+    /// Which calls the gateways carry.
+    pub networks: Arc<Networks>,
 }
 
 impl Inputs {

@@ -35,6 +35,7 @@ use super::saver::Saver;
 use super::served::{Catalog, Query};
 use super::usage::Usages;
 use super::{Demand, gateways, memory};
+use crate::networks::Networks;
 use crate::tasks::changed;
 use crate::tasks::{self, Tasks};
 
@@ -151,6 +152,7 @@ impl LiveCatalog {
             policy: streams.policy.borrow().clone(),
             demand: streams.demand.borrow().clone(),
             gateways: Arc::default(),
+            networks: Arc::default(),
         };
         let core = Mutex::new(Core::new(inputs, remembered, clock.now()));
         Arc::new(Self {
@@ -239,6 +241,13 @@ impl LiveCatalog {
     #[doc(hidden)]
     pub fn set_controls(&self, controls: Controls) {
         self.step(|core, now| core.set_controls(controls, now));
+        self.asked.notify_one();
+    }
+
+    /// Replaces the state of the gateways between networks, and replans the affected services.
+    #[doc(hidden)]
+    pub fn set_networks(&self, networks: Arc<Networks>) {
+        self.step(|core, now| core.set_networks(networks, now));
         self.asked.notify_one();
     }
 
@@ -362,6 +371,7 @@ impl LiveCatalog {
                 policy: streams.policy.borrow_and_update().clone(),
                 demand: streams.demand.borrow_and_update().clone(),
                 gateways: gateways.borrow_and_update().clone(),
+                networks: Arc::default(),
                 local: Arc::default(),
                 remote: Arc::default(),
             };

@@ -11,6 +11,7 @@ mod backlog;
 pub mod call;
 mod compat;
 mod core;
+mod crossing;
 #[doc(hidden)]
 pub mod details;
 mod distinct;
@@ -68,5 +69,6 @@ pub mod model {
     pub use super::core::intended;
     pub use super::inputs::Inputs;
     pub use super::live::Streams;
+    pub use super::policies::Index as PolicyIndex;
     pub use super::resolve::port_name;
 }

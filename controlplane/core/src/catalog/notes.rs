@@ -1,4 +1,5 @@
-//! What `status` and `explain` report about a service: settings that do not apply, unknown zones and port conflicts.
+//! What `status` and `explain` report about a service: settings that do not apply, unknown zones, missing gateway
+//! routes and port conflicts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +7,7 @@ use portolan_topology::names::ServiceId;
 
 use super::details::Details;
 use super::inputs::Inputs;
-use super::ports;
+use super::{crossing, ports};
 
 /// The notes of every service that has any, including policies that loosen an inherited restriction.
 pub fn all(inputs: &Inputs, details: &Details) -> BTreeMap<ServiceId, Vec<String>> {
@@ -32,6 +33,7 @@ pub fn of(inputs: &Inputs, details: &Details, service: &ServiceId) -> Vec<String
             ));
         }
     }
+    notes.extend(crossing::notes(inputs, service));
     notes.extend(ports::conflicts(inputs, service));
     notes
 }

@@ -15,6 +15,7 @@ use super::arrivals::Arrivals;
 use super::assemble::{Assembled, Waiting, assemble, listed_regions};
 use super::call::RouteTable;
 use super::core::{PlanKey, timestamp};
+use super::crossing;
 use super::distinct::{Duplicate, has_duplicates, keep_nearest};
 use super::findings::{AllFindings, Controls};
 use super::inputs::Inputs;
@@ -162,6 +163,7 @@ impl Planner {
             policy.drains.extend(services().flat_map(|service| self.controls.overrides.drains(service)));
         }
         let mut assembled = assemble(&self.inputs, key, waiting);
+        crossing::restrict(&self.inputs, key, &mut assembled, &mut policy);
         let sharded = assembled.endpoints.values().flatten().any(|endpoint| endpoint.shard.is_some());
         let Controls { defaults, old_cluster, overrides } = &self.controls;
         let modes = policy.resolve_modes(*defaults, *old_cluster, sharded);

@@ -34,10 +34,11 @@ fn including(service: &ServiceId) -> [Target; 3] {
 
 /// The keys of a set's objects, by target.
 #[derive(Debug, Default)]
-pub(super) struct Index(BTreeMap<Target, Vec<String>>);
+pub struct Index(BTreeMap<Target, Vec<String>>);
 
 impl Index {
-    pub(super) fn of(set: &PolicySet) -> Self {
+    /// Indexes the objects of `set` by their targets.
+    pub fn of(set: &PolicySet) -> Self {
         let mut index = Self::default();
         for (key, stored) in &set.objects {
             targets(&stored.object).into_iter().for_each(|target| index.0.entry(target).or_default().push(key.clone()));
@@ -46,7 +47,7 @@ impl Index {
     }
 
     /// The part of the indexed `set` that may apply to any of `services`.
-    pub(super) fn relevant(&self, set: &PolicySet, services: &[&ServiceId]) -> PolicySet {
+    pub fn relevant(&self, set: &PolicySet, services: &[&ServiceId]) -> PolicySet {
         let keys =
             services.iter().flat_map(|service| including(service)).filter_map(|target| self.0.get(&target)).flatten();
         let objects = keys.filter_map(|key| Some((key.clone(), set.objects.get(key)?.clone())));

@@ -10,6 +10,7 @@ use portolan_topology::names::{ClusterName, ServiceId};
 use portolan_topology::service::Port;
 
 use super::inputs::Inputs;
+use crate::networks::Inbound;
 
 /// The service's ports in each cluster that has it: the local cluster first, then the others by name.
 pub(super) fn by_cluster<'a>(
@@ -49,6 +50,13 @@ impl<'a> Reference<'a> {
         })
     }
 
+    /// Its number in each cluster that has it.
+    pub(super) fn numbers(&self, inputs: &'a Inputs, service: &ServiceId) -> BTreeMap<&'a ClusterName, u16> {
+        by_cluster(inputs, service)
+            .filter_map(|(cluster, ports)| Some((cluster, self.counterpart(ports)?.number)))
+            .collect()
+    }
+
     /// The number to use in a cluster with these `ports`; `None` if this port's number means another port there.
     pub(super) fn number_in(&self, ports: &[Port]) -> Option<u16> {
         let unused = || numbered(ports, self.port.number).is_none().then_some(self.port);
@@ -65,8 +73,7 @@ pub(crate) fn numbers<'a>(
     let reference = by_cluster(inputs, service).find_map(|(cluster, ports)| {
         Some(Reference { cluster, ports, port: ports.iter().find(|port| port.name.as_deref() == name)? })
     });
-    let number = |(cluster, ports)| Some((cluster, reference?.counterpart(ports)?.number));
-    by_cluster(inputs, service).filter_map(number).collect()
+    reference.map(|it| it.numbers(inputs, service)).unwrap_or_default()
 }
 
 fn numbered(ports: &[Port], number: u16) -> Option<&Port> {
@@ -86,12 +93,14 @@ pub(super) fn conflicts(inputs: &Inputs, service: &ServiceId) -> BTreeSet<String
                 Some(port) => {
                     let mut both = [own.clone(), format!("{} in {cluster}", describe(port))];
                     both.sort();
-                    let effect =
-                        if port.number == reference.port.number || network(cluster) == network(reference.cluster) {
-                            "are treated as the same port"
-                        } else {
-                            "cannot fail over to each other through gateways"
-                        };
+                    let effect = if port.number == reference.port.number
+                        || network(cluster) == network(reference.cluster)
+                        || [cluster, reference.cluster].iter().all(|it| inputs.networks.inbound(it) == Inbound::Managed)
+                    {
+                        "are treated as the same port"
+                    } else {
+                        "cannot fail over to each other through gateways"
+                    };
                     format!("{} {effect}", both.join(" and "))
                 }
                 None => format!("{own} has no counterpart in {cluster}, which gets no calls to it"),

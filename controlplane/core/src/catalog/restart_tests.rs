@@ -41,6 +41,7 @@ fn inputs() -> Inputs {
         policy: Some(Arc::default()),
         demand: Arc::default(),
         gateways: Arc::default(),
+        networks: Arc::default(),
     }
 }
 

@@ -25,8 +25,10 @@ use self::service::Service;
 pub(super) use self::service::split_flows;
 use super::LiveCatalog;
 use super::call::legs::Legs;
+use super::crossing;
 use super::model::Inputs;
 use super::planner::Planner;
+use crate::networks::{Obstacle, behind_gateways};
 use crate::overrides::{Active, Effect, LocalOverride};
 
 /// The changes to evaluate.
@@ -201,5 +203,19 @@ fn assumptions(inputs: &Inputs, question: &Question) -> Vec<String> {
         };
         Some(format!("Cluster {} {state}.", cluster.name))
     });
-    assumptions.into_iter().map(str::to_owned).chain(others).collect()
+    assumptions.into_iter().map(str::to_owned).chain(others).chain(between_networks(inputs, question)).collect()
+}
+
+/// What limits failover from this cluster to other networks.
+fn between_networks(inputs: &Inputs, question: &Question) -> Vec<String> {
+    const NAMED: usize = 10;
+    let Inputs { networks, topology, cluster, .. } = inputs;
+    let mut limits = networks.assumptions(topology, cluster);
+    let unreachable = behind_gateways(topology, cluster).filter(|to| networks.is_unreachable(cluster, &to.name));
+    limits.extend(unreachable.map(|to| Obstacle::Unreachable.describe(cluster, &to.name)));
+    let notes = |id| crossing::notes(inputs, id).into_iter().map(move |note| format!("{id} {note}"));
+    let mut unrouted = services(inputs, question).into_iter().flat_map(notes);
+    limits.extend(unrouted.by_ref().take(NAMED));
+    limits.extend(unrouted.next().map(|_| "`portolan status` lists more services without a route".to_owned()));
+    limits.into_iter().map(|limit| format!("Between networks, {limit}.")).collect()
 }

@@ -351,6 +351,7 @@ spec:
             policy: None,
             demand: Arc::default(),
             gateways: Arc::default(),
+            networks: Arc::default(),
         };
         let now = Timestamp::UNIX_EPOCH + Duration::from_secs(1_000);
         let callers = Callers::default();

@@ -58,6 +58,7 @@ impl Admin {
         }
         let mut file = self.topology_status.borrow().as_ref().clone();
         file.warnings.extend(self.policy.boundaries_warning());
+        file.warnings.extend(inputs.networks.assumptions(&inputs.topology, &self.cluster));
         let seconds_since = |since| u64::try_from(clock::now().duration_since(since).as_secs()).unwrap_or(0);
         let base = Status {
             cluster: self.cluster.clone(),

@@ -49,6 +49,7 @@ use crate::admin::liveness::Liveness;
 use crate::config::{Options, SourceFrom, TopologyFrom};
 use crate::events::{self, History};
 use crate::feedback::{self, Feedback};
+use crate::networks;
 use crate::run::local_state;
 use crate::topology_file::{TopologyFile, TopologyStatus};
 
@@ -138,6 +139,7 @@ pub(super) struct Pipeline {
     pub(super) loads: Arc<LoadStore>,
     pub(super) drain_meter: Arc<DrainMeter>,
     _drain_task: AbortOnDropHandle<()>,
+    _networks_task: AbortOnDropHandle<()>,
     _routes_task: AbortOnDropHandle<()>,
     pub(super) forbidden: Forbidden,
     pub(super) tasks: Tasks,
@@ -204,7 +206,7 @@ impl Pipeline {
             subscribers: xds.subscribers().clone(),
             defaults: options.modes,
             overrides: overrides.clone(),
-            net,
+            net: net.clone(),
             disk: disk.clone(),
         };
         let (feedback, feedback_task) = feedback::start(feedback, shutdown.clone());
@@ -238,6 +240,17 @@ impl Pipeline {
             accepted: Some(Retained::open("accepted-routes", disk.clone(), federation.exchange().clone())),
         }
         .start();
+        let networks = networks::Inputs {
+            cluster: cluster.clone(),
+            topology: topology.clone(),
+            local: source.services.clone(),
+            exports: exports.clone(),
+            objects: source.gateways.clone(),
+            catalog: catalog.clone(),
+            federation: federation.clone(),
+            xds: xds.clone(),
+        };
+        let _networks_task = networks::start(networks, net, disk);
         let drain_meter = Arc::new(DrainMeter::new(xds.subscribers().clone()));
         let (measured, measurements) = watch::channel(Arc::default());
         let measuring =
@@ -273,6 +286,7 @@ impl Pipeline {
             loads,
             drain_meter,
             _drain_task: tasks::spawn("drain meter", measuring),
+            _networks_task,
             _routes_task: tasks::spawn("route gossip", routes),
             forbidden,
             tasks: Tasks::current(),

@@ -10,10 +10,13 @@ use envoy_types::pb::envoy::config::core::v3::Node;
 use parking_lot::Mutex;
 use portolan_core::catalog::served::NameScope;
 use portolan_core::measurement::{MAX_AGE, Measurement, Subject, WINDOW};
+use portolan_core::networks::ADDRESS_KEY;
 use portolan_topology::names::{ClusterName, Locality};
 use tokio::time::Instant;
 
+use crate::resources::name::is_cluster_local;
 use crate::resources::target::Target;
+use crate::xds_common::metadata;
 use crate::xds_common::subscribers::{ClientId, Subscribers};
 
 /// The most names per drain for which a caller is kept, and the most lost clients. Calls to further names still count.
@@ -131,7 +134,8 @@ impl DrainMeter {
         tallies.retain(|key, _| subjects.contains_key(key));
         for (key, subject) in subjects {
             let (sequence, calls, earlier, calling, open) = Default::default();
-            tallies.entry(key).or_insert(Tally { subject, sequence, calls, earlier, calling, open });
+            let entry = tallies.entry(key).and_modify(|tally| tally.subject.is_full = subject.is_full);
+            entry.or_insert(Tally { subject, sequence, calls, earlier, calling, open });
         }
         let measure = |tally: &mut Tally| {
             let mut found = tally.measure(cluster, &silent);
@@ -144,10 +148,18 @@ impl DrainMeter {
     }
 
     pub(super) fn stream(self: &Arc<Self>, node: &Node) -> MeteredStream {
-        let client = ClientId::of(node);
+        let (client, is_network_gateway) = (ClientId::of(node), metadata(node, ADDRESS_KEY).is_some());
         *self.streams.lock().entry(client).or_default() += 1;
         let (number, node) = (self.next_stream.fetch_add(1, Ordering::Relaxed), short(&node.id).into());
-        MeteredStream { meter: self.clone(), number, client, node, destinations: BTreeSet::new(), is_overdue: false }
+        MeteredStream {
+            meter: self.clone(),
+            is_network_gateway,
+            number,
+            client,
+            node,
+            destinations: BTreeSet::new(),
+            is_overdue: false,
+        }
     }
 }
 
@@ -198,6 +210,7 @@ pub(super) struct MeteredStream {
     /// Where its last report had calls. A drain may begin after that report.
     destinations: BTreeSet<Locality>,
     is_overdue: bool,
+    is_network_gateway: bool,
 }
 
 impl MeteredStream {
@@ -220,7 +233,12 @@ impl MeteredStream {
                 continue;
             }
             let target = target(name);
+            let forwarded = self.is_network_gateway && is_cluster_local(name);
             for tally in self.meter.tallies.lock().values_mut().filter(|it| covers(&it.subject, target.as_ref())) {
+                // A partial drain is judged by each cluster's own share, and the callers of these report them too.
+                if forwarded && !tally.subject.is_full {
+                    continue;
+                }
                 tally.calls[0] += issued as f64;
                 if !tally.subject.scope.contains(&destination) {
                     continue;

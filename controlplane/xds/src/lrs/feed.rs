@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use envoy_types::pb::envoy::config::core::v3::Node;
 use portolan_core::catalog::served::{NameScope, PortRef, Query};
+use portolan_core::networks::ADDRESS_KEY;
 use portolan_topology::estimate::{ClientKind, Sample, Trust};
 use portolan_topology::names::{ClusterName, Locality, ServiceId, ServicePort};
 use portolan_topology::topology::Topology;
@@ -20,6 +21,8 @@ use super::store::{Calls, INTERVAL, LoadStore, Report};
 use crate::resources::class::ClientClass;
 use crate::resources::name::ResourceName;
 use crate::xds_common::GATEWAY;
+use crate::xds_common::locality::source_of;
+use crate::xds_common::metadata;
 use crate::xds_common::subscribers::{ClientId, Subscribers};
 
 /// The most samples that wait for the next step.
@@ -181,7 +184,8 @@ impl Feed {
             kind,
             identity,
             client: ClientId::of(node),
-            is_gateway: node.metadata.as_ref().is_some_and(|metadata| metadata.fields.contains_key(GATEWAY)),
+            is_gateway: [GATEWAY, ADDRESS_KEY].iter().any(|key| metadata(node, key).is_some()),
+            is_network_gateway: metadata(node, ADDRESS_KEY).is_some(),
             version: 0,
             subscriptions: BTreeMap::new(),
             rates: Vec::new(),
@@ -198,6 +202,7 @@ pub(super) struct Caller {
     identity: Identity,
     client: ClientId,
     is_gateway: bool,
+    is_network_gateway: bool,
     version: u64,
     subscriptions: BTreeMap<ServiceId, Vec<Subscription>>,
     rates: Vec<(Claim, u128)>,
@@ -246,7 +251,7 @@ impl Caller {
             if calls.reports.is_empty() || input.waiting >= MAX_WAITING || *own >= MAX_WAITING_OF_ONE {
                 continue;
             }
-            let query = calls.name.query(source.clone());
+            let query = calls.name.query(source_of(source, calls.forwarded).into_owned());
             let dialed = calls.dialed.clone().map(|ServicePort { service, port }| Query {
                 service,
                 port: PortRef::Number(port),
@@ -270,6 +275,10 @@ impl Caller {
                 *own += 1;
                 input.waiting += 1;
             }
+        }
+        if self.is_network_gateway {
+            // It subscribes to every exported service, so its silence is no sign of calls that find no endpoint.
+            return;
         }
         for subscription in self.subscriptions.values().flatten().filter(|subscription| !subscription.called) {
             input.batches.entry(subscription.name.query(source.clone())).or_default().silent = true;

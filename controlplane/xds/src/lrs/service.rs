@@ -18,6 +18,8 @@ use envoy_types::pb::envoy::service::load_stats::v3::load_reporting_service_serv
 use envoy_types::pb::envoy::service::load_stats::v3::{LoadStatsRequest, LoadStatsResponse};
 use envoy_types::pb::google::protobuf::Duration as ProtoDuration;
 use futures::{Stream, StreamExt, stream};
+use portolan_core::catalog::served::NameScope;
+use portolan_core::networks::ADDRESS_KEY;
 use portolan_topology::names::{ClusterName, Locality};
 use portolan_topology::topology::Topology;
 use tokio::sync::watch;
@@ -29,11 +31,14 @@ use super::feed::{Feed, UTILIZATION};
 use super::identity::Identity;
 use super::known::Known;
 use super::store::{Calls, INTERVAL, LoadKey, LoadStore, MetricSum, Report, Reporter, SeriesKey};
+use crate::resources::Kind;
+use crate::resources::gateway::is_own;
 use crate::resources::name::{ResourceName, split_route};
 use crate::xds_common::Settings;
 use crate::xds_common::budget::Account;
 use crate::xds_common::counters::Counters;
-use crate::xds_common::locality::NodeLocality;
+use crate::xds_common::locality::{NodeLocality, source_of};
+use crate::xds_common::metadata;
 use crate::xds_common::misuse::ANONYMOUS;
 use crate::xds_common::principal::Principal;
 
@@ -106,6 +111,7 @@ impl LoadReports {
         let metered = self.drains.as_ref().map(|drains| drains.stream(node));
         Client {
             metered,
+            is_network_gateway: metadata(node, ADDRESS_KEY).is_some(),
             node_locality: NodeLocality::of(node, principal),
             reporter: self.store.reporter_of(account, caller),
         }
@@ -130,19 +136,31 @@ impl LoadReports {
         let Some(source) = client.node_locality.locality(&topology, &self.cluster, &self.settings.zones) else {
             return;
         };
-        client.reporter.take(&source, &topology, request.map(|request| self.read(request, &source, &topology)));
+        client.reporter.take(
+            &source,
+            &topology,
+            request.map(|request| self.read(request, &source, client.is_network_gateway, &topology)),
+        );
     }
 
     /// The valid parts of `request`.
-    fn read(&self, request: &LoadStatsRequest, source: &Locality, topology: &Topology) -> Vec<Calls> {
+    fn read(
+        &self,
+        request: &LoadStatsRequest,
+        source: &Locality,
+        is_network_gateway: bool,
+        topology: &Topology,
+    ) -> Vec<Calls> {
         let known = LazyCell::new(|| (self.known)());
         let mut valid = Vec::new();
-        for stats in &request.cluster_stats {
+        for stats in request.cluster_stats.iter().filter(|it| !is_own(Kind::Cds, &it.cluster_name)) {
             let Ok(name) = stats.cluster_name.parse::<ResourceName>() else {
                 stats.upstream_locality_stats.iter().for_each(|_| self.store.drop_one());
                 continue;
             };
             let dialed = split_route(&stats.cluster_name).map(|(_, routed)| routed.dialed);
+            let forwarded = is_network_gateway && name.scope == NameScope::Cluster;
+            let source = &*source_of(source, forwarded);
             let dropped = stats.total_dropped_requests;
             let Some(interval) = interval(stats).filter(|interval| is_possible(dropped, *interval)) else {
                 self.store.count_invalid();
@@ -174,7 +192,7 @@ impl LoadReports {
                 reports.push((key, report));
             }
             if !reports.is_empty() || (dropped > 0 && known(&name.service)) {
-                valid.push(Calls { name, dialed, interval, dropped, reports });
+                valid.push(Calls { name, dialed, forwarded, interval, dropped, reports });
             }
         }
         valid
@@ -183,6 +201,7 @@ impl LoadReports {
 
 /// The client of one stream.
 struct Client {
+    is_network_gateway: bool,
     metered: Option<MeteredStream>,
     node_locality: NodeLocality,
     reporter: Reporter,

@@ -96,6 +96,8 @@ pub(super) struct Calls {
     pub(super) name: ResourceName,
     /// Set for the backend of a route.
     pub(super) dialed: Option<ServicePort>,
+    /// Whether a network gateway forwarded them from another network.
+    pub(super) forwarded: bool,
     pub(super) interval: Duration,
     /// Calls that the client dropped without sending them.
     pub(super) dropped: u64,

@@ -56,6 +56,12 @@ pub trait Watcher: Send + Sync + 'static {
     fn calls(&self, _backend: &Backend) -> bool {
         true
     }
+
+    /// Whether its subscription to routes shows that it may call their service.
+    #[doc(hidden)]
+    fn is_client(&self) -> bool {
+        true
+    }
 }
 
 /// Encoded resources by kind, name, client locality and client class. Clones share the cache.
@@ -253,8 +259,7 @@ impl ResourceCache {
     /// What `asked` means to a client in `namespace`.
     #[doc(hidden)]
     pub fn resolve(&self, asked: &str, namespace: Option<&str>) -> Result<Target, ResourceNameError> {
-        let domain = self.shared.domain.lock().clone();
-        Target::resolve(asked, &domain, namespace)
+        Target::resolve(asked, &self.domain(), namespace)
     }
 
     /// Marks routes as unknown. RouteConfigurations are then withheld, and clients keep the ones they have.
@@ -271,12 +276,13 @@ impl ResourceCache {
             let mut backends = rules.iter().flat_map(|(_, backends)| backends).filter_map(|it| it.backend.as_ref());
             backends.any(|(backend, _)| backend.service != **service)
         });
-        self.shared.diverted.send_replace(diverted.map(|(service, _)| service.clone()).collect());
+        let diverted = diverted.map(|(service, _)| service.clone()).collect();
         self.shared.catalog.set_routes(table);
         self.shared.reroute(RoutesKnown::Of(Some(cluster.clone()), routes));
+        self.shared.diverted.send_replace(diverted);
     }
 
-    /// The services whose routes lead to other services.
+    /// The services whose routes lead to other services. It is marked as changed whenever routes are replaced.
     #[doc(hidden)]
     pub fn diverted(&self) -> watch::Receiver<BTreeSet<ServiceId>> {
         self.shared.diverted.subscribe()
@@ -289,6 +295,19 @@ impl ResourceCache {
             RoutesKnown::NotYet => None,
             RoutesKnown::Of(_, services) => services.get(service).cloned(),
         }
+    }
+
+    /// The routes of all services, once they are known.
+    pub(super) fn all_routes(&self) -> Option<BTreeMap<ServiceId, Arc<ServiceRoutes>>> {
+        match &*self.shared.routes.lock() {
+            RoutesKnown::NotYet => None,
+            RoutesKnown::Of(_, services) => Some(services.clone()),
+        }
+    }
+
+    /// The cluster's DNS domain.
+    pub(super) fn domain(&self) -> Arc<str> {
+        self.shared.domain.lock().clone()
     }
 
     /// Returns the current state of `wanted`, and notifies `watcher` of changes until the [`Watch`] is dropped. There

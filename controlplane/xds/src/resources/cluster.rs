@@ -1,6 +1,6 @@
 //! Builds Clusters: how a client balances over a service's endpoints, and its limits.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use envoy_types::pb::envoy::config::cluster::v3::circuit_breakers::Thresholds;
@@ -82,7 +82,7 @@ pub(super) fn present(
             ..CircuitBreakers::default()
         }),
         // gRPC clients always use HTTP/2, but Envoy fails gRPC calls without these options.
-        typed_extension_protocol_options: [(HTTP_OPTIONS.to_owned(), http_options(http1))].into(),
+        typed_extension_protocol_options: protocol_options(protocol(http1)),
         // gRPC NACKs any other source. Envoy takes its LRS server from its bootstrap.
         lrs_server: Some(ConfigSource {
             resource_api_version: ApiVersion::V3.into(),
@@ -111,17 +111,21 @@ fn common_lb_config(class: ClientClass) -> CommonLbConfig {
     }
 }
 
-fn http_options(http1: bool) -> Any {
-    let protocol = if http1 {
+fn protocol(http1: bool) -> ProtocolConfig {
+    if http1 {
         ProtocolConfig::HttpProtocolOptions(Http1ProtocolOptions::default())
     } else {
         ProtocolConfig::Http2ProtocolOptions(Http2ProtocolOptions::default())
-    };
+    }
+}
+
+pub(super) fn protocol_options(protocol: ProtocolConfig) -> HashMap<String, Any> {
     let explicit = ExplicitHttpConfig { protocol_config: Some(protocol) };
-    pack_any(HttpProtocolOptions {
+    let options = HttpProtocolOptions {
         upstream_protocol_options: Some(UpstreamProtocolOptions::ExplicitHttpConfig(explicit)),
         ..HttpProtocolOptions::default()
-    })
+    };
+    [(HTTP_OPTIONS.to_owned(), pack_any(options))].into()
 }
 
 pub(super) fn u32_value(value: u32) -> Option<UInt32Value> {

@@ -75,6 +75,11 @@ fn spoken_by_all(text: &TextMatch) -> HeaderMatchSpecifier {
     }
 }
 
+pub(super) fn exact_header(name: &str, value: &str) -> HeaderMatcher {
+    let text = TextMatch { name: name.to_owned(), value: value.to_owned(), regex: false };
+    header(&text, HeaderMatchSpecifier::StringMatch(string(&text)))
+}
+
 fn header(text: &TextMatch, specifier: HeaderMatchSpecifier) -> HeaderMatcher {
     HeaderMatcher { name: text.name.clone(), header_match_specifier: Some(specifier), ..HeaderMatcher::default() }
 }

@@ -58,6 +58,10 @@ pub(super) fn is_nowhere(asked: &str, kind: Kind) -> bool {
     rest.split_once('/').is_some_and(|(_, typed)| typed == format!("{}/{NOWHERE}", kind.message()))
 }
 
+pub(crate) fn is_cluster_local(name: &str) -> bool {
+    name.parse::<ResourceName>().is_ok_and(|name| name.scope == NameScope::Cluster)
+}
+
 /// The names of the HTTP/2 and HTTP/1.1 clusters that use `assignment`.
 #[must_use]
 pub(crate) fn clusters_of(assignment: &str) -> [Arc<str>; 2] {

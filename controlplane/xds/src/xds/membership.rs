@@ -1,14 +1,21 @@
 //! The gateway that an Envoy claims to belong to, and which of the gateway's resources it is served.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use envoy_types::pb::envoy::config::core::v3::Node;
 use portolan_core::gateway::objects::ObjectName;
+use portolan_core::networks::{ADDRESS_KEY, EnvoySpec};
+use portolan_federation::identity::SpiffeId;
+use portolan_topology::names::ClusterName;
+use tonic::Status;
 
 use super::clients::Identity;
 use super::inbox::Inbox;
+use super::protocol::holding::Holding;
 use crate::resources::gateway::GatewayResources;
 use crate::resources::gateway::book::{GatewayBook, GatewayWatch, GatewayWatcher};
+use crate::resources::gateway::envoys::{Envoys, Registration, Role};
 use crate::resources::{Kind, Lookup};
 pub use crate::xds_common::GATEWAY;
 use crate::xds_common::metadata;
@@ -17,7 +24,7 @@ use crate::xds_common::principal::Principal;
 /// A client's claim to belong to a gateway.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Membership {
-    gateway: ObjectName,
+    role: Role,
     /// Whether it may have the gateway's private keys.
     keys: bool,
 }
@@ -35,14 +42,39 @@ impl Membership {
                  and name the gateway or its namespace",
             );
         }
-        Some(Self { gateway, keys })
+        Some(Self { role: Role::Gateway(gateway), keys })
+    }
+
+    /// Reads a claim to belong to the network gateway of `cluster`. Clients would send their calls to such an Envoy, so
+    /// it needs that gateway's identity.
+    pub(super) fn of_network(
+        node: &Node,
+        principal: &Principal,
+        trust_domain: &str,
+        cluster: &ClusterName,
+    ) -> Result<Option<Self>, Status> {
+        if metadata(node, ADDRESS_KEY).is_none() {
+            return Ok(None);
+        }
+        let expected = SpiffeId::of_network_gateway(trust_domain, cluster);
+        if principal.identity.as_ref() != Some(&expected) {
+            return Err(Status::permission_denied(format!(
+                "a network gateway needs a client certificate for {expected}"
+            )));
+        }
+        let spec = EnvoySpec::from_metadata(|key| metadata(node, key)).map_err(Status::invalid_argument)?;
+        Ok(Some(Self { role: Role::Network(spec), keys: true }))
     }
 
     /// Subscribes `inbox` to changes of the gateway.
-    pub(super) fn join(self, book: &Arc<GatewayBook>, inbox: &Arc<Inbox>) -> Joined {
+    pub(super) fn join(self, book: &Arc<GatewayBook>, envoys: &Arc<Envoys>, inbox: &Arc<Inbox>) -> Box<Joined> {
         let watcher: Arc<dyn GatewayWatcher> = inbox.clone();
-        let (resources, watch) = book.watch(&self.gateway, &watcher);
-        Joined { resources, keys: self.keys, _watch: watch }
+        let (resources, watch) = match &self.role {
+            Role::Gateway(name) => Some(book.watch(name, &watcher)).unzip(),
+            Role::Network(_) => (None, None),
+        };
+        let registration = envoys.register(self.role, watcher);
+        Box::new(Joined { resources: resources.flatten(), is_acked: false, keys: self.keys, registration, watch })
     }
 }
 
@@ -61,12 +93,15 @@ fn may_have_keys(gateway: &ObjectName, principal: &Principal, trust_domain: &str
 }
 
 /// A client's subscription to its gateway, for the lifetime of its stream.
-#[derive(Debug)]
 pub(super) struct Joined {
     /// `None`: not known yet.
     resources: Option<Arc<GatewayResources>>,
     keys: bool,
-    _watch: GatewayWatch,
+    /// Whether the Envoy has ACKed all of `resources`.
+    is_acked: bool,
+    registration: Registration,
+    /// `None` for a network gateway, whose Envoys each get their own resources.
+    watch: Option<GatewayWatch>,
 }
 
 impl Joined {
@@ -77,7 +112,29 @@ impl Joined {
 
     /// Replaces the gateway's resources.
     pub(super) fn take(&mut self, resources: Arc<GatewayResources>) {
-        self.resources = Some(resources);
+        (self.resources, self.is_acked) = (Some(resources), false);
+    }
+
+    pub(super) fn is_network(&self) -> bool {
+        self.watch.is_none()
+    }
+
+    /// Records when the Envoy has ACKed all listeners, routes and clusters, and every Secret that it asked for.
+    pub(super) fn check_acks(&mut self, holdings: impl Fn(Kind) -> Vec<Holding>) {
+        let Some(resources) = self.resources.as_ref().filter(|_| !self.is_acked) else { return };
+        self.is_acked = [Kind::Sds, Kind::Rds, Kind::Lds, Kind::Cds].into_iter().all(|kind| {
+            let held = BTreeMap::from_iter(holdings(kind).into_iter().map(|it| (it.name, it.accepted)));
+            resources.members(kind).iter().all(|name| match (self.lookup(kind, name), held.get(name)) {
+                (Lookup::Present(current), Some(accepted)) => accepted.as_ref() == Some(&current),
+                _ if kind == Kind::Sds => true,
+                // Only the forward proxy's routes are withheld from a network gateway.
+                (Lookup::Unknown, _) => self.is_network(),
+                (_, accepted) => accepted.is_some_and(Option::is_some),
+            })
+        });
+        if self.is_acked {
+            self.registration.acked(resources);
+        }
     }
 
     /// Looks up a gateway resource. Secrets are absent for a client that may not have private keys.

@@ -31,6 +31,7 @@ use super::wire::{Requests, Wire};
 use crate::resources::Kind;
 use crate::resources::cache::ResourceCache;
 use crate::resources::gateway::book::GatewayBook;
+use crate::resources::gateway::envoys::Envoys;
 use crate::xds_common::Settings;
 use crate::xds_common::budget::Budgets;
 use crate::xds_common::subscribers::Subscribers;
@@ -49,6 +50,7 @@ pub(super) struct Shared {
     pub(super) cluster: ClusterName,
     pub(super) cache: ResourceCache,
     pub(super) gateways: Arc<GatewayBook>,
+    pub(super) envoys: Arc<Envoys>,
     pub(super) clients: Arc<ClientsRegistry>,
     pub(super) subscribers: Arc<Subscribers>,
     pub(super) counters: Arc<Counters>,
@@ -84,6 +86,7 @@ impl XdsServer {
             cluster,
             cache: ResourceCache::new(catalog),
             gateways: Arc::default(),
+            envoys: Arc::default(),
             clients: Arc::default(),
             subscribers: Arc::default(),
             counters: Arc::default(),
@@ -143,6 +146,12 @@ impl XdsServer {
     #[must_use]
     pub fn gateways(&self) -> &Arc<GatewayBook> {
         &self.shared.gateways
+    }
+
+    /// The connected Envoys of gateways.
+    #[doc(hidden)]
+    pub fn envoys(&self) -> &Arc<Envoys> {
+        &self.shared.envoys
     }
 
     /// The resource cache of services. The route planner supplies their routes.

@@ -29,10 +29,10 @@ use super::wire::Wire;
 use crate::resources::cache::{Dialer, Wanted, Watch, Watcher};
 use crate::resources::class::ClientClass;
 use crate::resources::gateway::is_own;
-use crate::resources::name::clusters_of;
+use crate::resources::name::{clusters_of, is_cluster_local};
 use crate::resources::{Kind, Lookup};
 use crate::xds_common::budget::{Account, Charge};
-use crate::xds_common::locality::NodeLocality;
+use crate::xds_common::locality::{NodeLocality, source_of};
 use crate::xds_common::misuse::ANONYMOUS;
 use crate::xds_common::principal::{Principal, namespace_of};
 use crate::xds_common::subscribers::{ClientId, Subscribed};
@@ -100,7 +100,7 @@ struct State<V: Wire> {
     watcher: Arc<dyn Watcher>,
     protocol: Protocol<V>,
     /// The gateway that the client belongs to.
-    membership: Option<Joined>,
+    membership: Option<Box<Joined>>,
     /// When the client's certificate or token expires.
     expires: Option<Instant>,
     /// The watch of each subscribed name.
@@ -158,14 +158,16 @@ impl<V: Wire> ClientStream<V> {
             let why = format!("this control plane's cluster `{own}` is not in the topology");
             End::Status(counters.refuse(Status::unavailable(why)))
         })?;
+        let network = Membership::of_network(node, &self.principal, &topology.name, &shared.cluster);
+        let network = network.map_err(|status| End::Status(counters.refuse(status)))?;
         count(&counters.streams);
         let identity = Identity::new(node, Peer::of(&self.principal), locality);
         let namespace = self.principal.identity.as_ref().and_then(|id| namespace_of(id, id.trust_domain()));
         let namespace = namespace.or_else(|| metadata(node, NAMESPACE));
         let inbox = Arc::new(Inbox::default());
         let mut protocol = Protocol::default();
-        let membership = Membership::of(node, &identity, &self.principal, topology.name.as_str());
-        let membership = membership.map(|membership| membership.join(&shared.gateways, &inbox));
+        let membership = network.or_else(|| Membership::of(node, &identity, &self.principal, topology.name.as_str()));
+        let membership = membership.map(|membership| membership.join(&shared.gateways, &shared.envoys, &inbox));
         if membership.is_none() {
             for kind in Kind::ALL.into_iter().filter(|kind| kind.is_complete()) {
                 // Wildcards cover only gateway resources, so they are empty for other clients.
@@ -323,7 +325,10 @@ impl<V: Wire> State<V> {
                     }
                     self.timer = None;
                 }
-                None => return Poll::Pending,
+                None => {
+                    self.membership.iter_mut().for_each(|it| it.check_acks(|kind| self.protocol.holdings(kind)));
+                    return Poll::Pending;
+                }
             }
         }
     }
@@ -390,7 +395,7 @@ impl<V: Wire> State<V> {
             }
         }
         let static_clusters = kind == Kind::Rds && !changes.added.is_empty() && self.has_static_clusters();
-        let gateway = self.membership.as_ref().and_then(Joined::resources);
+        let gateway = self.membership.as_deref().and_then(Joined::resources);
         for name in changes.added {
             self.inbox.forget(kind, &name);
             if let Entry::Vacant(new) = self.watches.entry((kind, name.clone())) {
@@ -402,7 +407,9 @@ impl<V: Wire> State<V> {
                 self.protocol.update(kind, &name, lookup);
                 continue;
             }
-            let wanted = Wanted { kind, name: &name, client: &self.identity.locality, class: self.identity.class };
+            let is_network = self.membership.as_deref().is_some_and(Joined::is_network);
+            let client = &source_of(&self.identity.locality, is_network && is_cluster_local(&name));
+            let wanted = Wanted { kind, name: &name, client, class: self.identity.class };
             let tls = gateway.as_ref().and_then(|gateway| Some(&gateway.cluster_tls.get(&name)?[..]));
             let dialer = Dialer { namespace: self.namespace.as_deref(), static_clusters, tls };
             let (lookup, watch) = self.shared.cache.watch_in(wanted, dialer, &self.watcher);
@@ -422,7 +429,7 @@ impl<V: Wire> State<V> {
 
     /// Applies the gateway's current resources to the client's subscriptions.
     fn follow_gateway(&mut self) {
-        let Some(resources) = self.membership.as_ref().map(Joined::resources) else { return };
+        let Some(resources) = self.membership.as_deref().map(Joined::resources) else { return };
         self.inbox.set_routing(Routing::Gateway(resources.clone()));
         let Some(resources) = resources else { return };
         for kind in Kind::ALL.into_iter().filter(|kind| kind.is_complete()) {

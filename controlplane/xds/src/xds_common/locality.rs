@@ -1,5 +1,6 @@
 //! A client's locality, from its xDS node or the zone of its Kubernetes Node, validated against the topology.
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -43,4 +44,10 @@ impl NodeLocality {
             _ => Some(given),
         }
     }
+}
+
+/// The locality for which the calls of `client` are planned. Those that a network gateway has `forwarded` from another
+/// network have no zone: their cluster counts on the capacity of all zones here, whichever Envoy they arrive at.
+pub(crate) fn source_of(client: &Locality, forwarded: bool) -> Cow<'_, Locality> {
+    if forwarded { Cow::Owned(Locality { zone: None, ..client.clone() }) } else { Cow::Borrowed(client) }
 }

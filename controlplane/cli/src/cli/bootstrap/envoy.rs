@@ -1,9 +1,11 @@
 //! Envoy's bootstrap: one delta ADS stream for all configuration, an LRS stream, and Envoy's admin interface.
 
 use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
 use std::time::Duration;
 
 use portolan_core::gateway::objects::ObjectName;
+use portolan_core::networks::EnvoySpec;
 use portolan_xds::xds::GATEWAY;
 use serde_json::{Value, json};
 
@@ -58,6 +60,34 @@ pub(super) fn set_tcp_user_timeout(bootstrap: &mut Value, timeout: Duration) {
     }
 }
 
+pub(super) fn join_network_gateway(bootstrap: &mut Value, spec: &EnvoySpec) {
+    bootstrap["node"]["metadata"] = json!(spec.metadata());
+    // It has clusters for every exported service, and most are idle.
+    bootstrap["deferred_stat_options"] = json!({"enable_deferred_creation_stats": true});
+}
+
+/// Envoy watches the directory of a file, and refuses a path without one.
+pub(super) fn watchable(file: &Path) -> String {
+    Path::new(".").join(file).display().to_string()
+}
+
+/// Replaces the client certificate in `bootstrap` with a reference to the SDS `file`, and returns that file's content.
+pub(super) fn move_certificate(bootstrap: &mut Value, file: &Path) -> Value {
+    let tls =
+        &mut bootstrap["static_resources"]["clusters"][0]["transport_socket"]["typed_config"]["common_tls_context"];
+    let files = tls.as_object_mut().and_then(|tls| tls.remove("tls_certificates")).unwrap_or_default();
+    let source = |field: &str| json!({"filename": files[0][field]["filename"].as_str().map(Path::new).map(watchable)});
+    tls["tls_certificate_sds_secret_configs"] = json!([{
+        "name": "client",
+        "sds_config": {"path_config_source": {"path": watchable(file)}, "resource_api_version": "V3"},
+    }]);
+    json!({"resources": [{
+        "@type": type_url("envoy.extensions.transport_sockets.tls.v3.Secret"),
+        "name": "client",
+        "tls_certificate": {"certificate_chain": source("certificate_chain"), "private_key": source("private_key")},
+    }]})
+}
+
 fn control_plane_cluster(client: &Client) -> Value {
     let host = client.server.host.as_str();
     let is_address = host.parse::<IpAddr>().is_ok();
@@ -84,7 +114,7 @@ fn control_plane_cluster(client: &Client) -> Value {
         });
         if let Some((certificate, key)) = identity {
             // Envoy reads these files only once. It reloads only files referenced through SDS, which needs a second
-            // configuration file; see docs/envoy.md.
+            // configuration file: see `move_certificate`.
             tls["tls_certificates"] = json!([{
                 "certificate_chain": {"filename": certificate}, "private_key": {"filename": key},
             }]);

@@ -7,7 +7,7 @@ mod known;
 #[cfg(test)]
 mod tests;
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use clap::{Args, Subcommand};
 use known::Known;
 pub(super) use known::{SERVICE, XDS_PORT};
 use portolan_core::gateway::objects::ObjectName;
+use portolan_core::networks::{EnvoySpec, INBOUND_PORT};
 use portolan_server::admin::model::Status;
 use portolan_server::topology_file;
 use portolan_topology::address::HostPort;
@@ -47,7 +48,7 @@ pub(super) struct Common {
     /// The PEM file of the CA that signs control plane certificates. All --tls paths refer to the client's machine
     #[arg(long, value_name = "FILE")]
     tls_ca: Option<PathBuf>,
-    /// The client's PEM certificate file. Envoy reads it only at startup
+    /// The client's PEM certificate file. Without --sds-file, Envoy reads it only at startup
     #[arg(long, value_name = "FILE", requires_all = ["tls_key", "tls_ca"])]
     tls_cert: Option<PathBuf>,
     /// The client's PEM private key file
@@ -82,11 +83,23 @@ pub(super) struct EnvoyArgs {
     /// The Gateway whose listeners, routes and certificates this Envoy serves
     #[arg(long, value_name = "NAMESPACE/NAME")]
     gateway: Option<ObjectName>,
+    /// Make this Envoy part of its cluster's network gateway. It listens at this address, where the cluster's clients reach it
+    #[arg(long, value_name = "IP", conflicts_with_all = ["gateway", "plaintext"], requires = "tls_cert")]
+    network_gateway: Option<IpAddr>,
+    /// The port on which the network gateway accepts other clusters' gateways [default: 15443]
+    #[arg(long, value_name = "PORT", requires = "network_gateway")]
+    inbound_port: Option<u16>,
+    /// The port on which the network gateway offers a forward proxy to callers without xDS [default: none]
+    #[arg(long, value_name = "PORT", requires = "network_gateway")]
+    proxy_port: Option<u16>,
+    /// Also write this JSON file, through which Envoy reloads --tls-cert and --tls-key when they are replaced
+    #[arg(long, value_name = "FILE", requires = "tls_cert")]
+    sds_file: Option<PathBuf>,
     /// The address of Envoy's admin interface
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:9901")]
     admin_listen: SocketAddr,
     /// Close an upstream connection whose data is not acknowledged, or not read, for this long. 0s turns this off, which an
-    /// Envoy on another system than Linux needs [default: 3s on Linux without --gateway, or else 0s]
+    /// Envoy on another system than Linux needs [default: 3s on Linux unless it is a gateway, or else 0s]
     #[arg(long, value_name = "DURATION")]
     tcp_user_timeout: Option<DurationText>,
 }
@@ -94,8 +107,19 @@ pub(super) struct EnvoyArgs {
 impl EnvoyArgs {
     /// Off by default for a gateway, which also forwards HTTP/1.1 uploads that a busy backend may be slow to read.
     fn tcp_user_timeout(&self) -> Duration {
-        let seconds = if cfg!(target_os = "linux") && self.gateway.is_none() { 3 } else { 0 };
+        let seconds =
+            if cfg!(target_os = "linux") && self.gateway.is_none() && self.network_gateway.is_none() { 3 } else { 0 };
         self.tcp_user_timeout.map_or(Duration::from_secs(seconds), |given| given.0)
+    }
+
+    fn network_gateway(&self) -> Option<EnvoySpec> {
+        let Common { tls_cert, tls_key, tls_ca, .. } = &self.common;
+        Some(EnvoySpec {
+            address: self.network_gateway?,
+            inbound_port: self.inbound_port.unwrap_or(INBOUND_PORT),
+            proxy_port: self.proxy_port,
+            files: [tls_cert.as_ref()?, tls_key.as_ref()?, tls_ca.as_ref()?].map(|file| envoy::watchable(file)),
+        })
     }
 }
 
@@ -139,6 +163,16 @@ impl Bootstrap {
                 let client = envoy.common.client("envoy")?;
                 let mut bootstrap = envoy::bootstrap(&client, envoy.gateway.as_ref(), envoy.admin_listen);
                 envoy::set_tcp_user_timeout(&mut bootstrap, envoy.tcp_user_timeout());
+                if let Some(spec) = envoy.network_gateway() {
+                    spec.validate().map_err(Failure::Usage)?;
+                    envoy::join_network_gateway(&mut bootstrap, &spec);
+                }
+                if let Some(file) = &envoy.sds_file {
+                    let secret = format::json(&envoy::move_certificate(&mut bootstrap, file));
+                    std::fs::write(file, secret).map_err(|error| {
+                        Failure::Usage(format!("cannot write --sds-file {}: {error}", file.display()))
+                    })?;
+                }
                 bootstrap
             }
         };

@@ -392,7 +392,7 @@ TIER          LOCALITY           READY  CARRIES  SHARE  PRIORITY  WEIGHT  BECAUS
 zone          us-east-1a/use1-a  10/10  800 rps  80%    0         8000    full: demand 1000 rps, target 80%
 region        us-east-1b/use1-a  5/10   400 rps  20%    0         2000    overflow from the zone tier
 failover 70%  us-west-2a/usw2-a  40/40  –        0%     1         1       region has spare capacity
-! euw1-a: no route: it is on another network and has no gateway
+! euw1-a: no route: it is on another network and has no usable gateway
 ! us-west-2b/usw2-a: its endpoint list has not arrived yet
 ! no client in that locality subscribes to the service here; this is the plan that one would get
 "

@@ -16,6 +16,7 @@ use crate::catalog::inputs::{Inputs, RemoteChange};
 use crate::catalog::planner::Planner;
 use crate::catalog::resolve::lacks_policy;
 use crate::catalog::{policies, schedule};
+use crate::networks::Networks;
 
 impl Core {
     /// Replaces all inputs, and plans one batch of the affected services.
@@ -133,6 +134,16 @@ impl Core {
         let before = std::mem::replace(&mut self.planner.controls, controls.clone());
         if (before.old_cluster, &before.overrides) != (controls.old_cluster, &controls.overrides) {
             self.queue_all(|_| true, now);
+        }
+        self.work(now);
+    }
+
+    pub(in crate::catalog) fn set_networks(&mut self, networks: Arc<Networks>, now: Duration) {
+        let changed = networks.changed_since(&self.inputs().networks);
+        self.planner.inputs.networks = networks;
+        match changed.keys() {
+            Some(services) => services.iter().for_each(|service| self.queue(service, Priority::Urgent, now)),
+            None => self.queue_all(|_| true, now),
         }
         self.work(now);
     }

@@ -152,6 +152,7 @@ impl World {
             remote: Arc::new(remote),
             policy: Some(Arc::new(PolicySet::default())),
             demand: Arc::default(),
+            networks: Arc::default(),
             gateways: Arc::new([("203.0.113.1:15443".to_owned(), vec!["203.0.113.1:15443".parse().unwrap()])].into()),
         };
         Self { core: Core::new(inputs.clone(), HashMap::new(), START), inputs, now: START }

@@ -78,6 +78,7 @@ pub fn inputs(ready: &[&str], failed: &[&str]) -> Inputs {
         policy: None,
         demand: Arc::default(),
         gateways: Arc::default(),
+        networks: Arc::default(),
     }
 }
 

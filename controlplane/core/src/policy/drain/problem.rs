@@ -22,7 +22,8 @@ impl Problem {
         for it in stranded {
             let clients = it.clients().map(|clients| format!(" {clients}")).unwrap_or_default();
             let clause = (!it.is_total()).then(|| format!("{} has none{clients}", it.subject()));
-            services.entry(it.service.clone()).or_default().extend(clause);
+            let obstacles = it.obstacles.iter().map(|why| format!("{} cannot change networks: {why}", it.subject()));
+            services.entry(it.service.clone()).or_default().extend(clause.into_iter().chain(obstacles));
         }
         for (service, cluster) in beside_local_drains {
             let clause = format!("{service} has none for clients in {cluster}, which has a local drain");
@@ -67,6 +68,7 @@ mod tests {
             port: None,
             networks: Vec::new(),
             clusters: Vec::new(),
+            obstacles: Default::default(),
         };
         let stranded = [
             whole("a.shop"),

@@ -53,6 +53,8 @@ pub(crate) struct Stranded {
     pub(crate) networks: Vec<NetworkName>,
     /// Under `stayWithin`, the clusters of the affected clients instead.
     pub(crate) clusters: Vec<ClusterName>,
+    /// Why they cannot use its endpoints on other networks, in words.
+    pub(crate) obstacles: BTreeSet<String>,
 }
 
 impl Stranded {
@@ -138,9 +140,11 @@ pub(crate) fn stranded_at(
             by.iter().any(|drain| [&service, &way.dialed].into_iter().any(|name| takes(drain, name, locality, at)))
         };
         let of_port = |port: Option<&str>| {
-            let policy = way.policy(after, port, at).within(&inputs.topology);
+            let mut policy = way.policy(after, port, at).within(&inputs.topology);
             let numbers = ports::numbers(inputs, &service, port);
-            let clients = if policy.stay_within.is_some() { &all } else { &one_per_network };
+            let obstacles = inputs.networks.obstacles(&inputs.topology, &service, numbers.clone());
+            policy.no_gateway = obstacles.keys().cloned().collect();
+            let clients = if policy.stay_within.is_some() || !obstacles.is_empty() { &all } else { &one_per_network };
             // For each cluster whose clients have endpoints, whether they keep any under the new drains.
             let keeps = clients.iter().copied().filter_map(|client| {
                 let source = Locality { region: client.region.clone(), zone: None, cluster: client.name.clone() };
@@ -150,12 +154,21 @@ pub(crate) fn stranded_at(
                 Some((client, has.any(|locality| !drained(locality, &new))))
             });
             let (kept, lost): (Vec<_>, Vec<_>) = keeps.partition(|(_, keeps)| *keeps);
-            let mut found =
-                Stranded { service: service.clone(), port: None, networks: Vec::new(), clusters: Vec::new() };
+            let obstacles =
+                obstacles.iter().filter(|((from, _), _)| lost.iter().any(|(client, _)| client.name == *from));
+            let obstacles = obstacles.map(|((from, to), obstacle)| obstacle.describe(from, to)).collect();
+            let mut found = Stranded {
+                service: service.clone(),
+                port: None,
+                networks: Vec::new(),
+                clusters: Vec::new(),
+                obstacles,
+            };
             if policy.stay_within.is_some() {
                 found.clusters = lost.iter().map(|(client, _)| client.name.clone()).collect();
             } else if !kept.is_empty() {
-                found.networks = lost.iter().map(|(client, _)| client.network.clone()).collect();
+                found.networks =
+                    Vec::from_iter(BTreeSet::from_iter(lost.iter().map(|(client, _)| client.network.clone())));
             }
             (!lost.is_empty()).then_some(found)
         };

@@ -285,6 +285,8 @@ pub(super) fn import(object: DynamicObject) -> Projected<Vec<u16>> {
 #[cfg(test)]
 mod tests {
     use jiff::Timestamp;
+    use portolan_core::catalog::served::{NameScope, PortRef};
+    use portolan_core::gateway::plan::Backend;
     use serde_json::json;
 
     use super::super::state::{Failure, State, Update, Watched};
@@ -466,9 +468,12 @@ mod tests {
         let snapshot = state.gateways().unwrap();
         let selected = snapshot.selected(&ObjectName::new("shop", "edge"), "web");
         assert_eq!(selected, Ok(["blue".to_owned()].into()));
-        let covered = |snapshot: Snapshot| {
-            [80, 443].map(|port| snapshot.tls_policy(&ObjectName::new("shop", "a"), port).is_some())
+        let backend = |port| Backend {
+            service: "a.shop".parse().unwrap(),
+            port: PortRef::Number(port),
+            scope: NameScope::Cluster,
         };
+        let covered = |snapshot: Snapshot| [80, 443].map(|port| snapshot.tls_of(&backend(port)).is_some());
         assert_eq!(covered(snapshot), [false, true]);
         take(&mut state, [Update::Service(Event::Apply(service(json!([{"name": "tls", "port": 80}]))))]);
         assert_eq!(covered(state.gateways().unwrap()), [true, false]);

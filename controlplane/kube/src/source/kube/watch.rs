@@ -46,8 +46,9 @@ pub(super) fn all(config: &KubeConfig, mut rng: StdRng) -> Updates {
     };
     let settings = || watcher::Config::default().page_size(PAGE).timeout(RENEW_SECONDS);
     let mut retry = || WatchBackoff::new(Some(rng.random()));
-    // Exclude the objects that are derived from ServiceImports.
-    let own = || settings().labels(NOT_IMPORTED);
+    // Exclude the objects that are derived from ServiceImports, and those of the network gateway. If its forward proxy
+    // were exported, other networks could call unexported services through it.
+    let own = || settings().labels(&format!("{NOT_IMPORTED},app.kubernetes.io/name!=portolan-gateway"));
     let services = watcher(Api::<Service>::all(client(Kind::Service)), own()).backoff(retry());
     let slices = watcher(Api::<EndpointSlice>::all(client(Kind::EndpointSlice)), own()).backoff(retry());
     // Only the metadata of Nodes and Pods is used, so only that is requested.

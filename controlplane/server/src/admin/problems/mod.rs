@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
 use portolan_core::catalog::model::Inputs;
+use portolan_core::networks::{OUTBOUND_PORTS, Obstacle, behind_gateways};
 use portolan_core::overrides::LocalOverride;
 use portolan_federation::clock;
 use tokio::time::Instant;
@@ -34,6 +35,7 @@ const CA_EXPIRING: Kind = Kind { name: "ca_expiring", severity: Severity::Warnin
 const DUPLICATE_CLUSTER: Kind = Kind { name: "duplicate_cluster", severity: Severity::Error };
 const UNKNOWN_NAME: Kind = Kind { name: "unknown_name", severity: Severity::Error };
 const BUDGET_EXCEEDED: Kind = Kind { name: "budget_exceeded", severity: Severity::Error };
+const NETWORK_UNREACHABLE: Kind = Kind { name: "network_unreachable", severity: Severity::Error };
 const POLICY_DIVERGED: Kind = Kind { name: "policy_diverged", severity: Severity::Error };
 const POLICY_DATA_LOST: Kind = Kind { name: "policy_data_lost", severity: Severity::Error };
 
@@ -49,6 +51,7 @@ pub(super) const KINDS: &[Kind] = &[
     BUDGET_EXCEEDED,
     POLICY_DIVERGED,
     POLICY_DATA_LOST,
+    NETWORK_UNREACHABLE,
 ];
 
 /// Time enough to replace a CA, and less than the 30 days that cert-manager's default certificate has left at its renewal.
@@ -68,6 +71,7 @@ impl Admin {
         let now = clock::now();
         let mut problems = self.outages.problems();
         problems.extend(policy::find(&self.policy, inputs));
+        problems.extend(unreachable_networks(inputs));
         problems.extend(self.duplicate_clusters());
         problems.extend(self.certificate_problems(now));
         problems.extend(self.exceeded_budgets());
@@ -126,6 +130,27 @@ impl Admin {
         );
         client.into_iter().chain(peer)
     }
+}
+
+fn unreachable_networks(Inputs { networks, topology, cluster, .. }: &Inputs) -> Vec<Problem> {
+    let unreachable = behind_gateways(topology, cluster).filter(|to| networks.is_unreachable(cluster, &to.name));
+    let problems = unreachable.map(|to| {
+        NETWORK_UNREACHABLE.problem(
+            format!("{} at {}, so calls cannot fail over there", Obstacle::Unreachable.describe(cluster, &to.name), to.gateways.join(", ")),
+            "check that both clusters run their network gateway, its certificates, and that address; see docs/networks.md",
+        )
+    });
+    let mut problems = Vec::from_iter(problems);
+    problems.extend((networks.outbound.len() >= OUTBOUND_PORTS.len()).then(|| {
+        NETWORK_UNREACHABLE.problem(
+            format!(
+                "all {} ports of the network gateway are in use, so further services cannot fail over",
+                OUTBOUND_PORTS.len()
+            ),
+            "export fewer services, or limit where they fail over with allowedRegions",
+        )
+    }));
+    problems
 }
 
 fn exceeded_budget(node: &str, last: Option<(Instant, String)>, fix: &str) -> Option<Problem> {

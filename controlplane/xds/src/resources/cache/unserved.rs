@@ -79,6 +79,7 @@ impl ResourceCache {
                 // The plan for a Pod in a named cluster does not show whether other clusters have ready ones.
                 let own = own.filter(|cause| leg.pod_cluster.is_none() || *cause == Cause::Absent);
                 let causes = match key.kind {
+                    _ if !resource.watchers.values().any(|it| it.watcher.is_client()) => continue,
                     Kind::Rds if resource.parsed.host.is_none() => {
                         of_routes(query, &source.latest, key.static_clusters)
                     }

@@ -2,7 +2,11 @@
 //! Envoys. Clusters and endpoints are the services' own resources, and are only referenced by name.
 
 pub mod book;
+#[doc(hidden)]
+pub mod envoys;
 mod listener;
+#[doc(hidden)]
+pub mod network;
 mod route;
 mod secret;
 #[cfg(test)]
@@ -21,6 +25,7 @@ use portolan_core::gateway::plan::{Action, Backend, GatewayPlan, PortPlan, Site,
 use portolan_topology::policy::EffectivePolicy;
 use prost::Message;
 
+use self::envoys::Carried;
 use super::name::ResourceName;
 use super::{Encoded, Kind, Lookup};
 
@@ -30,7 +35,7 @@ pub type PolicyOf<'a> = &'a dyn Fn(&Backend) -> Arc<EffectivePolicy>;
 /// Everything that the Envoys of one gateway are served.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct GatewayResources {
-    /// Listeners, routes and secrets.
+    /// Listeners, routes, secrets, and the clusters of other networks' gateways.
     own: BTreeMap<(Kind, Arc<str>), Lookup>,
     /// The clusters that its routes lead to.
     clusters: BTreeSet<Arc<str>>,
@@ -38,6 +43,7 @@ pub struct GatewayResources {
     pub(crate) cluster_tls: BTreeMap<Arc<str>, Bytes>,
     /// The backends that its routes give a weight.
     pub(crate) weighted: BTreeSet<Backend>,
+    carried: Arc<Carried>,
 }
 
 impl GatewayResources {
@@ -57,7 +63,8 @@ impl GatewayResources {
         pending: &BTreeSet<Backend>,
         policy_of: PolicyOf<'_>,
     ) -> Self {
-        let mut resources = Self::default();
+        let inbound = plan.ports.iter().map(|(port, served)| (*port, envoys::routed(served))).collect();
+        let mut resources = Self { carried: Arc::new(Carried { inbound, ..Carried::default() }), ..Self::default() };
         for (port, served) in &plan.ports {
             let name = listener_name(&plan.name, *port);
             resources.add(Kind::Lds, &name, &listener::listener(&name, options, *port, served));
@@ -146,7 +153,9 @@ impl GatewayResources {
 /// Whether the name belongs to a gateway's resource. A service's LDS and RDS names have no slash, except in `xdstp:`.
 #[must_use]
 pub fn is_own(kind: Kind, name: &str) -> bool {
-    kind == Kind::Sds || (matches!(kind, Kind::Lds | Kind::Rds) && name.contains('/') && !name.contains(':'))
+    kind == Kind::Sds
+        || name.starts_with(network::PREFIX)
+        || (matches!(kind, Kind::Lds | Kind::Rds) && name.contains('/') && !name.contains(':'))
 }
 
 fn listener_name(gateway: &ObjectName, port: u16) -> String {

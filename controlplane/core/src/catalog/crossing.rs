@@ -1,0 +1,48 @@
+//! Leaves out of a plan the clusters on other networks to which no gateway carries its calls. Pure.
+
+use portolan_topology::names::{ClusterName, Locality, ServiceId};
+use portolan_topology::policy::model::Effective;
+use portolan_topology::view::Liveness;
+
+use super::assemble::Assembled;
+use super::call::can_use;
+use super::core::PlanKey;
+use super::inputs::Inputs;
+use super::ports::{self, Reference};
+use crate::networks::Obstacle;
+
+pub(super) fn restrict(inputs: &Inputs, key: &PlanKey, assembled: &mut Assembled, policy: &mut Effective) {
+    let Inputs { networks, topology, .. } = inputs;
+    if networks.clusters.is_empty() {
+        return;
+    }
+    let Some(reference) = Reference::find(inputs, &key.service, key.port) else { return };
+    let obstacles = networks.obstacles(topology, &key.service, reference.numbers(inputs, &key.service));
+    policy.no_gateway = obstacles.keys().cloned().collect();
+    let view = &assembled.view;
+    let is_usable =
+        |to: &Locality| view.liveness_of(&to.cluster) != Liveness::Failed && can_use(topology, policy, &key.client, to);
+    if !view.localities.iter().any(|(to, state)| state.endpoints.ready > 0 && is_usable(to)) {
+        // Probes also fail on an overloaded gateway, so they never remove the last destination.
+        for pair in assembled.endpoints.keys().map(|to| (key.client.cluster.clone(), to.cluster.clone())) {
+            if obstacles.get(&pair) == Some(&Obstacle::Unreachable) {
+                policy.no_gateway.remove(&pair);
+            }
+        }
+    }
+    assembled.waiting.retain(|to| !policy.lacks_gateway(&key.client, to));
+    assembled.endpoints.retain(|to, _| !policy.lacks_gateway(&key.client, to));
+}
+
+/// A sentence for each port of `service` that this cluster's clients cannot call in a cluster whose gateways lack a route.
+pub(super) fn notes(inputs: &Inputs, service: &ServiceId) -> Vec<String> {
+    let note = |to: &ClusterName, port: u16| {
+        let obstacles = inputs.networks.obstacles(&inputs.topology, service, [(to, port)]);
+        let obstacle =
+            obstacles.get(&(inputs.cluster.clone(), to.clone())).filter(|it| **it == Obstacle::NotAdmitted)?;
+        Some(format!("port {port} cannot fail over to {to}: {}", obstacle.describe(&inputs.cluster, to)))
+    };
+    let all =
+        ports::by_cluster(inputs, service).flat_map(|(to, ports)| ports.iter().map(move |port| (to, port.number)));
+    all.filter_map(|(to, port)| note(to, port)).collect()
+}

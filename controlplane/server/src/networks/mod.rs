@@ -1,0 +1,214 @@
+//! The stage for calls between networks. It configures the network gateway's Envoys, gossips what this cluster's gateways
+//! have ACKed, and gives the catalog the state of all clusters' gateways.
+
+mod ports;
+mod probes;
+mod records;
+mod services;
+mod state;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::OptionFuture;
+use portolan_core::catalog::LiveCatalog;
+use portolan_core::catalog::exports::Exports;
+use portolan_core::gateway::snapshot::Snapshot;
+use portolan_core::networks::{Destination, Gateways, Inbound, Networks, behind_gateways};
+use portolan_core::retained::Retained;
+use portolan_core::tasks::{self, Tasks, changed};
+use portolan_federation::Federation;
+use portolan_federation::disk::Disk;
+use portolan_federation::exchange::{self, Entries};
+use portolan_federation::model::Wanted;
+use portolan_federation::net::Net;
+use portolan_kube::source::Changes;
+use portolan_topology::address::HostPort;
+use portolan_topology::names::ClusterName;
+use portolan_topology::topology::Topology;
+use portolan_xds::resources::gateway::envoys::{Envoy, Role};
+use portolan_xds::resources::gateway::network::NetworkPlan;
+use portolan_xds::xds::server::XdsServer;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, interval, sleep};
+use tokio_util::task::AbortOnDropHandle;
+
+use self::probes::Target;
+use self::services::Services;
+use self::state::State;
+
+/// The shortest pause between two steps. A step passes over all services, so changes are batched.
+const PAUSE: Duration = Duration::from_millis(25);
+/// The longest, which bounds how late ports and Envoys expire.
+const TICK: Duration = Duration::from_secs(60);
+
+pub(crate) struct Inputs {
+    pub(crate) cluster: ClusterName,
+    pub(crate) topology: watch::Receiver<Arc<Topology>>,
+    pub(crate) local: Changes,
+    pub(crate) exports: watch::Receiver<Arc<Exports>>,
+    pub(crate) objects: watch::Receiver<Arc<Snapshot>>,
+    pub(crate) catalog: Arc<LiveCatalog>,
+    pub(crate) federation: Arc<Federation>,
+    pub(crate) xds: XdsServer,
+}
+
+/// Returns once the catalog has the stored state, so that its first plans already use it.
+pub(crate) fn start(inputs: Inputs, net: Arc<dyn Net>, disk: Arc<dyn Disk>) -> AbortOnDropHandle<()> {
+    let (retained, state) = Retained::open("network-gateway", disk, inputs.federation.exchange().clone());
+    let (wanted, records) = (inputs.catalog.wanted_from(), inputs.federation.exchange().records());
+    let (remote, networks, targets, services, sent) = Default::default();
+    let mut stage = Stage { inputs, retained, state, wanted, records, remote, networks, targets, services, sent };
+    stage.step();
+    tasks::spawn("networks", stage.run(net))
+}
+
+struct Stage {
+    inputs: Inputs,
+    retained: Retained<State>,
+    state: State,
+    wanted: watch::Receiver<Wanted>,
+    records: watch::Receiver<Arc<exchange::Snapshot<ClusterName>>>,
+    /// The other clusters' records, and what they say.
+    remote: BTreeMap<ClusterName, (Arc<Entries>, Option<Gateways>)>,
+    /// What the catalog has.
+    networks: Arc<Networks>,
+    targets: watch::Sender<Vec<Target>>,
+    /// `None` while no Envoy of the network gateway is connected.
+    services: Option<Services>,
+    /// The last plan, and the newest stream that has it.
+    sent: Option<(NetworkPlan, u64)>,
+}
+
+impl Stage {
+    async fn run(mut self, net: Arc<dyn Net>) {
+        let (sender, mut rounds) = mpsc::channel(1);
+        let _probes =
+            Tasks::current().spawn_finite("gateway probes", probes::run(net, self.targets.subscribe(), sender));
+        let (mut role, mut ticks) = (self.inputs.federation.exchange().role(), interval(TICK));
+        loop {
+            let is_news = tokio::select! {
+                () = changed(&mut self.records) => self.read_records(),
+                Some(round) = rounds.recv() => {
+                    round.into_iter().fold(false, |any, (target, answer)| any | self.state.probed(target, answer))
+                }
+                () = changed(&mut self.wanted), if self.state.has_envoys() => true,
+                () = changed(&mut self.inputs.topology) => true,
+                () = changed(&mut role) => true,
+                () = self.inputs.xds.envoys().changed() => true,
+                () = self.retained.changed() => true,
+                Some(()) = OptionFuture::from(self.services.as_mut().map(Services::changed)) => true,
+                _ = ticks.tick() => true,
+            };
+            if is_news {
+                let began = Instant::now();
+                self.step();
+                sleep(PAUSE.max(began.elapsed())).await;
+            }
+        }
+    }
+
+    /// Returns whether the records of any cluster's gateways changed.
+    fn read_records(&mut self) -> bool {
+        let (records, mut before) = (self.records.borrow_and_update().clone(), std::mem::take(&mut self.remote));
+        let mut any = false;
+        for (cluster, entries) in records.topic(records::TOPIC) {
+            let same = before.remove(cluster).filter(|(known, _)| known == entries);
+            any |= same.is_none();
+            self.remote.insert(cluster.clone(), same.unwrap_or_else(|| (entries.clone(), records::decode(entries))));
+        }
+        any || !before.is_empty()
+    }
+
+    fn step(&mut self) {
+        let (topology, now) = (self.inputs.topology.borrow_and_update().clone(), Instant::now());
+        let (envoys, others) = (self.inputs.xds.envoys().all(), self.retained.others());
+        self.merge(&topology, &envoys, &others);
+        let mut networks = self.other_clusters(&topology);
+        let peers = behind_gateways(&topology, &self.inputs.cluster).map(|cluster| cluster.name.clone());
+        let peers = Vec::from_iter(peers.filter(|name| networks.inbound(name) == Inbound::Managed));
+        self.state.wanted = self.destinations(&topology, &networks, &peers);
+        let exchange = self.inputs.federation.exchange();
+        if *exchange.role().borrow() == exchange::Role::Publisher {
+            let wanted = others.iter().flat_map(|other| &other.wanted).chain(&self.state.wanted);
+            self.state.ports.assign(wanted.collect(), now);
+        }
+        self.state.expire(&peers, now);
+        self.retained.store(&self.state);
+        self.retained.share(&self.state);
+        self.targets.send_replace(self.state.targets(&peers));
+
+        let own = Some(self.state.published(&others)).filter(|own| own.inbound != Inbound::Unknown);
+        exchange.gossip(records::TOPIC, own.as_ref().map(records::encode).unwrap_or_default());
+        networks.clusters.extend(own.map(|own| (self.inputs.cluster.clone(), own)));
+        networks.outbound = self.state.outbound();
+        if *self.networks != networks {
+            self.networks = Arc::new(networks);
+            self.inputs.catalog.set_networks(self.networks.clone());
+        }
+        self.configure(topology, peers, &envoys);
+    }
+
+    fn merge(&mut self, topology: &Topology, envoys: &BTreeMap<u64, Envoy>, others: &[State]) {
+        let acked = Vec::from_iter(envoys.values().filter_map(|envoy| Some((&envoy.role, envoy.acked.as_deref()?))));
+        let listed = topology.cluster(&self.inputs.cluster).into_iter().flat_map(|own| &own.gateways);
+        let listed = listed.filter_map(|gateway| Some(HostPort::parse(gateway, None).ok()?.port)).collect();
+        let objects = self.inputs.objects.borrow().clone();
+        let exists =
+            |name: &str| !objects.synced || name.parse().is_ok_and(|name| objects.gateways.contains_key(&name));
+        self.state.merge(&acked, others, &listed, exists);
+    }
+
+    fn other_clusters(&mut self, topology: &Topology) -> Networks {
+        self.read_records();
+        let gateways = |name: &ClusterName| {
+            let published = self.remote.get(name).and_then(|(_, it)| it.clone());
+            Some((name.clone(), published.or_else(|| self.state.observed(name))?))
+        };
+        let others = topology.clusters().map(|cluster| &cluster.name).filter(|name| **name != self.inputs.cluster);
+        Networks { clusters: others.filter_map(gateways).collect(), ..Networks::default() }
+    }
+
+    /// The destinations among `peers` that this replica's plans use or hold as standbys.
+    fn destinations(
+        &mut self,
+        topology: &Topology,
+        networks: &Networks,
+        peers: &[ClusterName],
+    ) -> BTreeSet<Destination> {
+        let (wanted, mut found) = (self.wanted.borrow_and_update(), BTreeSet::new());
+        for peer in peers.iter().filter_map(|name| topology.cluster(name)).filter(|_| self.state.has_envoys()) {
+            let admitted = &networks.clusters[&peer.name].admitted;
+            let ports =
+                wanted.iter().filter(|(port, regions)| regions.contains(&peer.region) && admitted.contains(port));
+            found.extend(ports.map(|(port, _)| Destination { cluster: peer.name.clone(), port: port.clone() }));
+        }
+        found
+    }
+
+    /// Sends the network gateway's plan to the Envoys that do not have it.
+    fn configure(&mut self, topology: Arc<Topology>, peers: Vec<ClusterName>, envoys: &BTreeMap<u64, Envoy>) {
+        let envoys = Vec::from_iter(envoys.iter().filter_map(|(stream, envoy)| match &envoy.role {
+            Role::Network(spec) => Some((*stream, spec, envoy)),
+            Role::Gateway(_) => None,
+        }));
+        let (Some((newest, ..)), Some(client)) = (envoys.last(), topology.locality(&self.inputs.cluster, None)) else {
+            (self.services, self.sent) = (None, None);
+            return;
+        };
+        let services = self.services.get_or_insert_with(|| Services::new(&self.inputs));
+        let Some(mut inbound) = services.exported() else { return };
+        if topology.cluster(&client.cluster).is_none_or(|own| own.gateways.is_empty()) {
+            inbound.clear();
+        }
+        let has_proxy = envoys.iter().any(|(_, spec, _)| spec.proxy_port.is_some());
+        let proxied = has_proxy.then(|| services.proxied(&client)).flatten();
+        let plan = NetworkPlan { topology, peers, inbound, outbound: self.state.ports.destinations.clone(), proxied };
+        let current = self.sent.take().filter(|(sent, _)| *sent == plan).map(|(_, stream)| stream);
+        for (_, spec, envoy) in envoys.iter().filter(|(stream, ..)| Some(*stream) > current) {
+            envoy.send(plan.resources(spec));
+        }
+        self.sent = Some((plan, *newest));
+    }
+}
