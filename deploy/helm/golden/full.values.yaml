@@ -34,6 +34,10 @@ peers:
     loadBalancerClass: example.com/l4
     loadBalancerSourceRanges: [192.0.2.0/24]
     port: 8443
+networkGateway:
+  enabled: true
+  proxy: true
+  service: {annotations: {example.com/internal: "true"}, loadBalancerSourceRanges: [192.0.2.0/24]}
 serviceAccount: {annotations: {example.com/role: portolan}}
 networkPolicy:
   enabled: true

@@ -38,6 +38,27 @@ spec:
               kubernetes.io/metadata.name: monitoring
 
 ---
+# Source: portolan/templates/network-gateway.yaml
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: portolan-gateway
+  namespace: portolan
+  labels:
+    app.kubernetes.io/instance: portolan
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: portolan-gateway
+    app.kubernetes.io/version: 0.1.2
+    helm.sh/chart: portolan-0.1.2
+spec:
+  maxUnavailable: 1
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: portolan-gateway
+      app.kubernetes.io/instance: portolan
+
+---
 # Source: portolan/templates/poddisruptionbudget.yaml
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -93,6 +114,72 @@ metadata:
 data:
   server: portolan.portolan.svc:7444
   ca.crt: "-----BEGIN CERTIFICATE-----\nMAA=\n-----END CERTIFICATE-----\n"
+
+---
+# Source: portolan/templates/network-gateway.yaml
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: portolan-gateway
+  namespace: portolan
+  labels:
+    app.kubernetes.io/instance: portolan
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: portolan-gateway
+    app.kubernetes.io/version: 0.1.2
+    helm.sh/chart: portolan-0.1.2
+data:
+  envoy.yaml: |
+    node:
+      cluster: "usw2"
+      metadata:
+        portolan.dev/tls-cert: /tls/tls.crt
+        portolan.dev/tls-key: /tls/tls.key
+        portolan.dev/tls-ca: /ca/ca.crt
+        portolan.dev/proxy-port: "3128"
+    admin: {address: {socket_address: {address: 127.0.0.1, port_value: 9901}}}
+    deferred_stat_options: {enable_deferred_creation_stats: true}
+    layered_runtime: {layers: [{name: portolan, static_layer: {re2.max_program_size.error_level: 1000000}}]}
+    dynamic_resources:
+      ads_config: {api_type: DELTA_GRPC, grpc_services: [{envoy_grpc: {cluster_name: portolan}}]}
+      cds_config: {ads: {}}
+      lds_config: {ads: {}}
+    cluster_manager:
+      load_stats_config: {api_type: GRPC, grpc_services: [{envoy_grpc: {cluster_name: portolan}}]}
+    static_resources:
+      clusters:
+        - name: portolan
+          type: STRICT_DNS
+          dns_lookup_family: V4_PREFERRED
+          connect_timeout: 1s
+          load_assignment:
+            cluster_name: portolan
+            endpoints: [{lb_endpoints: [{endpoint: {address: {socket_address: {address: portolan.portolan.svc, port_value: 7444}}}}]}]
+          typed_extension_protocol_options:
+            envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
+              "@type": type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
+              explicit_http_config: {http2_protocol_options: {connection_keepalive: {interval: 2s, timeout: 3s}}}
+          transport_socket:
+            name: envoy.transport_sockets.tls
+            typed_config:
+              "@type": type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext
+              sni: portolan.portolan.svc
+              common_tls_context:
+                alpn_protocols: [h2]
+                tls_certificate_sds_secret_configs: [{name: client, sds_config: {path_config_source: {path: /config/client.yaml}}}]
+                validation_context_sds_secret_config: {name: server, sds_config: {path_config_source: {path: /config/server.yaml}}}
+  client.yaml: |
+    resources:
+      - "@type": type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.Secret
+        name: client
+        tls_certificate: {certificate_chain: {filename: /tls/tls.crt}, private_key: {filename: /tls/tls.key}}
+  server.yaml: |
+    resources:
+      - "@type": type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.Secret
+        name: server
+        validation_context:
+          trusted_ca: {filename: /ca/ca.crt}
+          match_typed_subject_alt_names: [{san_type: DNS, matcher: {exact: portolan.portolan.svc}}]
 
 ---
 # Source: portolan/templates/crds.yaml
@@ -1118,6 +1205,55 @@ subjects:
   - {kind: ServiceAccount, name: portolan, namespace: portolan}
 
 ---
+# Source: portolan/templates/network-gateway.yaml
+# For other clusters' gateways. This cluster's clients call the Pods directly.
+apiVersion: v1
+kind: Service
+metadata:
+  name: portolan-gateway
+  namespace: portolan
+  labels:
+    app.kubernetes.io/instance: portolan
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: portolan-gateway
+    app.kubernetes.io/version: 0.1.2
+    helm.sh/chart: portolan-0.1.2
+  annotations:
+    example.com/internal: "true"
+spec:
+  type: LoadBalancer
+  loadBalancerSourceRanges: ["192.0.2.0/24"]
+  selector:
+    app.kubernetes.io/name: portolan-gateway
+    app.kubernetes.io/instance: portolan
+  ports:
+    - name: inbound
+      port: 15443
+      targetPort: inbound
+      appProtocol: tls
+
+---
+# Source: portolan/templates/network-gateway.yaml
+apiVersion: v1
+kind: Service
+metadata:
+  name: portolan-proxy
+  namespace: portolan
+  labels:
+    app.kubernetes.io/instance: portolan
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: portolan-gateway
+    app.kubernetes.io/version: 0.1.2
+    helm.sh/chart: portolan-0.1.2
+spec:
+  trafficDistribution: PreferSameZone
+  selector:
+    app.kubernetes.io/name: portolan-gateway
+    app.kubernetes.io/instance: portolan
+  ports:
+    - {name: proxy, port: 3128, targetPort: proxy}
+
+---
 # Source: portolan/templates/services.yaml
 # For xDS clients. It selects only ready replicas, which have synced their own cluster.
 apiVersion: v1
@@ -1207,6 +1343,120 @@ spec:
   ports:
     - {name: grpc-peers, port: 7443, targetPort: peers, appProtocol: tls}
     - {name: http-metrics, port: 7481, targetPort: metrics, appProtocol: http}
+
+---
+# Source: portolan/templates/network-gateway.yaml
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: portolan-gateway
+  namespace: portolan
+  labels:
+    app.kubernetes.io/instance: portolan
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: portolan-gateway
+    app.kubernetes.io/version: 0.1.2
+    helm.sh/chart: portolan-0.1.2
+spec:
+  replicas: 3
+  # Clients and load balancers must have a new Pod before an old one stops.
+  minReadySeconds: 10
+  strategy:
+    rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: portolan-gateway
+      app.kubernetes.io/instance: portolan
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: portolan-gateway
+        app.kubernetes.io/instance: portolan
+      annotations:
+        checksum/bootstrap: 4dd775e023bdf16f03dbad39efa37578f9c8abb7e485244f590d8e82eabf4549
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: 35
+      imagePullSecrets: [{"name":"pull"}]
+      priorityClassName: "system-cluster-critical"
+      nodeSelector: {"kubernetes.io/os":"linux"}
+      tolerations: [{"effect":"NoSchedule","key":"dedicated","operator":"Exists"}]
+      securityContext:
+        fsGroupChangePolicy: "OnRootMismatch"
+        runAsNonRoot: true
+        seccompProfile: {"type":"RuntimeDefault"}
+      containers:
+        - name: envoy
+          image: envoyproxy/envoy:v1.40.0
+          command: [envoy]
+          args:
+            - --config-path
+            - /config/envoy.yaml
+            - --config-yaml
+            - 'node: {id: "$(POD_NAME)", metadata: {portolan.dev/network-gateway: "$(POD_IP)", portolan.dev/node: "$(NODE_NAME)"}}'
+            - --concurrency
+            - "2"
+            - --disable-hot-restart
+          env:
+            - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+            - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
+          ports:
+            - {name: inbound, containerPort: 15443}
+            - {name: health, containerPort: 15021}
+            - {name: proxy, containerPort: 3128}
+          # The health port opens once Envoy has its configuration, and stays open without a control plane.
+          startupProbe: {httpGet: {path: /ready, port: health}, periodSeconds: 1, failureThreshold: 600}
+          readinessProbe: {httpGet: {path: /ready, port: health}, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 2}
+          livenessProbe: {httpGet: {path: /ready, port: health}, timeoutSeconds: 5, failureThreshold: 6}
+          lifecycle:
+            # The control plane then withdraws this Envoy from clients, and other gateways reconnect.
+            preStop:
+              exec:
+                command:
+                  - bash
+                  - -c
+                  - >-
+                    exec 3<>/dev/tcp/127.0.0.1/9901;
+                    printf 'POST /healthcheck/fail HTTP/1.1\r\nhost: admin\r\n\r\n' >&3;
+                    sleep 30
+          resources:
+            requests:
+              cpu: 100m
+              memory: 128Mi
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: config, mountPath: /config, readOnly: true}
+            - {name: tls, mountPath: /tls, readOnly: true}
+            - {name: ca, mountPath: /ca, readOnly: true}
+      volumes:
+        - name: config
+          configMap: {name: portolan-gateway}
+        - name: tls
+          secret: {secretName: portolan-gateway, defaultMode: 0440}
+        - name: ca
+          configMap: {name: portolan-cas}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          matchLabelKeys: [pod-template-hash]
+          labelSelector:
+            matchLabels:
+              app.kubernetes.io/name: portolan-gateway
+              app.kubernetes.io/instance: portolan
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          matchLabelKeys: [pod-template-hash]
+          labelSelector:
+            matchLabels:
+              app.kubernetes.io/name: portolan-gateway
+              app.kubernetes.io/instance: portolan
 
 ---
 # Source: portolan/templates/statefulset.yaml
@@ -1403,6 +1653,33 @@ spec:
     name: portolan-ca
     kind: ClusterIssuer
     group: cert-manager.io
+
+---
+# Source: portolan/templates/network-gateway.yaml
+# It has no DNS names, so no client accepts it from a control plane.
+apiVersion: cert-manager.io/v1
+kind: Certificate
+metadata:
+  name: portolan-gateway
+  namespace: portolan
+  labels:
+    app.kubernetes.io/instance: portolan
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: portolan-gateway
+    app.kubernetes.io/version: 0.1.2
+    helm.sh/chart: portolan-0.1.2
+spec:
+  secretName: portolan-gateway
+  duration: 2160h
+  renewBefore: 720h
+  privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Always}
+  usages: [digital signature, server auth, client auth]
+  uris:
+    - spiffe://production/network-gateway/usw2
+  issuerRef:
+    group: cert-manager.io
+    kind: ClusterIssuer
+    name: portolan-ca
 
 ---
 # Source: portolan/templates/servicemonitor.yaml

@@ -110,6 +110,32 @@ pathHealth: Enforce
 # Whether traffic spills by estimated capacity where none is configured.
 capacityEstimate: Enforce
 
+# Envoys that carry calls to and from clusters on other networks, over mTLS. See docs/networks.md.
+networkGateway:
+  enabled: false
+  # Defaults to one for each of the cluster's zones in topology.content, or else 3, and at least 2.
+  replicas: null
+  # It needs bash, with which the preStop hook starts the drain.
+  image: envoyproxy/envoy:v1.40.0
+  # A Secret with tls.crt, tls.key and ca.crt, for the URI SAN spiffe://TOPOLOGY-NAME/network-gateway/CLUSTER. With
+  # tls.certManager, the chart has one issued.
+  existingSecret: ""
+  # The Service whose address the topology lists under this cluster's `gateways`. It must pass TCP through.
+  service:
+    type: LoadBalancer
+    port: 15443
+    nodePort: null
+    annotations: {}
+    loadBalancerSourceRanges: []
+  # A forward proxy for this cluster's callers without xDS, at RELEASE-proxy.NAMESPACE:3128.
+  proxy: false
+  # How long a stopping Envoy lets open calls finish.
+  drainSeconds: 30
+  # The number of Envoy's worker threads.
+  concurrency: 2
+  resources:
+    requests: {cpu: 100m, memory: 128Mi}
+
 # The listen address. Use `::` in an IPv6-only or dual-stack cluster. Defaults to all IPv4 addresses.
 listenAddress: ""
 # The Services' IP family policy (SingleStack, PreferDualStack or RequireDualStack) and families, such as [IPv4, IPv6],

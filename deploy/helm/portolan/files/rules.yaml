@@ -181,3 +181,10 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} reports that a Raft member has lost acknowledged policy writes."
           runbook_url: docs/monitoring.md#portolanpolicydatalost
+      - alert: PortolanNetworkUnreachable
+        expr: portolan_problems{kind="network_unreachable"} > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "The clients of {{ $labels.instance }} cannot fail over to a cluster on another network."
+          runbook_url: docs/monitoring.md#portolannetworkunreachable

@@ -26,6 +26,10 @@ spec:
         {{- end }}
       {{- with .Values.networkPolicy.xdsFrom }}
       from: {{- toYaml . | nindent 8 }}
+        {{- if ($.Values.networkGateway).enabled }}
+        - podSelector:
+            matchLabels: {{- include "portolan.gateway.selectorLabels" $ | nindent 14 }}
+        {{- end }}
       {{- end }}
     - ports: [{port: metrics}]
       {{- with .Values.networkPolicy.metricsFrom }}
