@@ -8,6 +8,10 @@ root=$(realpath "$here/../..")
 . "$here/hosts.sh"
 # shellcheck source=chaos-tests/clusters/load.sh
 . "$here/load.sh"
+# shellcheck source=chaos-tests/clusters/networks.sh
+. "$here/networks.sh"
+# shellcheck source=chaos-tests/clusters/conformance.sh
+. "$here/conformance.sh"
 
 exec 3>&1 4<&0 >&2 </dev/null
 announce() { echo "$*" >&3 && read -r <&4; }

@@ -18,6 +18,9 @@ on() { nsenter --target "$(<"$WORK/$1/pid")" --net --mount --uts "${@:2}"; }
 east() { kubectl --context kind-east "$@"; }
 west() { kubectl --context kind-west "$@"; }
 
+# The chart's default.
+envoy_image() { grep -Eo '\S+/envoy:\S+' "$(dirname "${BASH_SOURCE[0]}")/../../deploy/helm/portolan/values.yaml"; }
+
 # within SECONDS COMMAND…: repeats COMMAND until it succeeds.
 within() {
   local deadline=$((SECONDS + $1)) output

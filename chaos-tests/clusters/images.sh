@@ -76,7 +76,28 @@ if [ -n "${RELEASED:-}" ]; then
   images+=(portolan:released)
 fi
 
-for image in "${images[@]}"; do buildah push "$image" "docker-archive:$scratch/${image/:/-}.tar:$image"; done
+# with_programs TAG ENTRY-POINT PROGRAM…: a stand-in for a public image, with these programs and their libraries.
+with_programs() {
+  local directory
+  directory=$(mktemp -d -p "$scratch")
+  chmod 755 "$directory"
+  install -D -t "$directory/bin" "${@:2}"
+  ldd "${@:2}" /bin/bash 2>/dev/null | awk '/^\t.*\// { print $(NF - 1) }' | sort -u >libraries || true
+  xargs cp --parents --dereference -t "$directory" <libraries
+  from_directory "$1" "$directory" scratch "ENTRYPOINT [\"/bin/${2##*/}\"]"
+  images+=("$1")
+}
+
+if [ -n "${ENVOY:-}" ]; then
+  with_programs "$(envoy_image)" "$(find "$ENVOY" -type f -name envoy -size +1M)" /bin/bash /bin/sleep
+fi
+if [ -n "${CONFORMANCE:-}" ]; then
+  for program in "$CONFORMANCE/echo-basic" "$TOOLS/bin/coredns"; do
+    with_programs "$(grep -Eom 1 "\S+/${program##*/}:\S+" "$CONFORMANCE/module/conformance/base/manifests.yaml")" "$program"
+  done
+fi
+
+for image in "${images[@]}"; do buildah push "$image" "docker-archive:$scratch/${image//[:\/]/-}.tar:$image"; done
 load() { for archive in "$scratch"/*.tar; do on "$1" ctr --namespace k8s.io images import "$archive"; done; }
 each load "${nodes[@]}"
 rm -rf "$scratch"

@@ -123,7 +123,8 @@ fn run_one(job: Job, terminal: &mut Terminal) -> anyhow::Result<Vec<Outcome>> {
 
 fn install_all(loaded: &[(Experiment, FullTopology)], terminal: Option<&Terminal>) -> anyhow::Result<Installed> {
     let mut installed = Installed::new();
-    for kind in loaded.iter().flat_map(|(scenario, _)| scenario.kinds()) {
+    let gateways = loaded.iter().any(|(scenario, _)| scenario.has_gateways()).then_some(Kind::Envoy);
+    for kind in loaded.iter().flat_map(|(scenario, _)| scenario.kinds()).chain(gateways) {
         let Some(recipe) = kind.recipe().filter(|_| !installed.contains_key(&kind)) else { continue };
         let cache = cache().ok().context("cannot choose a directory for the clients: set XDG_CACHE_HOME or HOME")?;
         terminal.inspect(|terminal| terminal.say(&format!("preparing {} in {}", recipe.name, cache.display())));

@@ -91,6 +91,7 @@ impl From<&Scenario> for Experiment {
             routes: Vec::new(),
             replicas: 1,
             rtt: false,
+            networks: Default::default(),
             steps: steps.into_iter().map(event).collect(),
             duration,
             expectations: expectations.into_iter().map(check).collect(),

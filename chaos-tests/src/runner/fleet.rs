@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::Context;
 use futures::future::{join_all, try_join_all};
 use parking_lot::Mutex;
-use portolan_topology::names::ServiceId;
+use portolan_topology::names::{Locality, ServiceId};
 use portolan_topology::policy::Scope;
 use tokio::time::Instant;
 
@@ -41,6 +41,7 @@ pub(crate) struct Fleet {
     scenario: Arc<Experiment>,
     network: Option<Arc<Network>>,
     clients: Vec<Process>,
+    gateways: Vec<(Locality, Launch, Option<Process>)>,
     /// When calls reached the backends that have a finite capacity.
     arrivals: Arc<Mutex<Vec<(usize, Instant)>>>,
     planes: Vec<Option<Process>>,
@@ -72,8 +73,21 @@ impl Fleet {
         let planes = site.control_planes.iter().map(|_| None).collect();
         let backends = site.backends.iter().map(|_| None).collect();
         let removed = vec![false; site.backends.len()];
-        let (clients, arrivals) = Default::default();
-        Self { site, portolan, paths, kubelet, scenario, network, clients, arrivals, planes, backends, removed }
+        let (clients, gateways, arrivals) = Default::default();
+        Self {
+            site,
+            portolan,
+            paths,
+            kubelet,
+            scenario,
+            network,
+            clients,
+            gateways,
+            arrivals,
+            planes,
+            backends,
+            removed,
+        }
     }
 
     /// Starts everything and waits until it is ready.
@@ -200,6 +214,9 @@ impl Fleet {
                 ends.push((false, *backend, process, killed));
             }
         }
+        let dying_gateways =
+            self.gateways.iter_mut().filter(|(locality, ..)| backends && planes && target.contains(locality));
+        dying_gateways.filter_map(|(.., process)| process.take()).for_each(|mut process| _ = process.kill());
         for plane in &dying_planes {
             self.kubelet.freeze(&self.site.control_planes[*plane].cluster, true)?;
         }
@@ -221,6 +238,9 @@ impl Fleet {
             self.planes_in(target, None).into_iter().filter(|plane| self.planes[*plane].is_none()).collect();
         for plane in &planes {
             self.kubelet.freeze(&self.site.control_planes[*plane].cluster, false)?;
+        }
+        for (_, launch, process) in self.gateways.iter_mut().filter(|(at, _, it)| it.is_none() && target.contains(at)) {
+            *process = Some(launch.clone().start()?);
         }
         self.start_in_order(&planes, &backends).await
     }
@@ -286,13 +306,20 @@ impl Fleet {
     /// Fails if a process exited unexpectedly.
     pub(crate) fn check(&mut self) -> anyhow::Result<()> {
         let processes = self.planes.iter_mut().chain(&mut self.backends).flatten();
-        processes.chain(&mut self.clients).try_for_each(Process::check)?;
+        let gateways = self.gateways.iter_mut().flat_map(|(.., process)| process);
+        processes.chain(gateways).chain(&mut self.clients).try_for_each(Process::check)?;
         Ok(())
     }
 
     /// Adds a client's process, so that it is checked and stopped with the others.
     pub(crate) fn adopt(&mut self, client: Process) {
         self.clients.push(client);
+    }
+
+    /// Starts a gateway. A kill of all processes in its locality ends it too.
+    pub(super) fn start_gateway(&mut self, locality: Locality, launch: Launch) -> anyhow::Result<()> {
+        self.gateways.push((locality, launch.clone(), Some(launch.start()?)));
+        Ok(())
     }
 
     /// A backend or control plane, if it runs.
@@ -328,6 +355,7 @@ impl Fleet {
             .planes
             .iter_mut()
             .chain(&mut self.backends)
+            .chain(self.gateways.iter_mut().map(|(.., process)| process))
             .filter_map(Option::take)
             .chain(self.clients.drain(..))
             .collect();

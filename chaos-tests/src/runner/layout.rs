@@ -9,6 +9,7 @@ use portolan_topology::names::{Locality, RegionName};
 use portolan_topology::topology::{Distance, Topology};
 
 use super::addresses::Addresses;
+use super::gateways::Gateways;
 use super::network::{Links, Pairs, Rule, ipv4};
 use super::site::{ClientSite, Site};
 use crate::clients::Kind;
@@ -19,6 +20,7 @@ pub(crate) struct Layout {
     pub site: Arc<Site>,
     /// One for each of the site's clients.
     pub clients: Vec<ClientHost>,
+    pub gateways: Gateways,
 }
 
 #[derive(Debug)]
@@ -74,7 +76,11 @@ impl Layout {
         for plane in site.control_planes.iter_mut().filter(|_| hosts.iter().any(|host| host.process.is_some())) {
             plane.plaintext = Some(addresses.port(plane.xds.ip(), None)?);
         }
-        Ok(Self { site: Arc::new(site), clients: hosts })
+        Ok(Self {
+            site: Arc::new(site),
+            clients: hosts,
+            gateways: Gateways::new(scenario.networks, topology, addresses),
+        })
     }
 
     pub(super) fn hosts(&self) -> Vec<Host<'_>> {
@@ -82,6 +88,7 @@ impl Layout {
         let planes = self.site.control_planes.iter().enumerate();
         let backends = self.site.backends.iter().enumerate();
         let clients = self.site.clients.iter().zip(&self.clients).enumerate();
+        let gateways = self.gateways.envoys.iter().enumerate();
         planes
             .map(|(index, plane)| host(Part::ControlPlane, index, plane.xds.ip(), &plane.locality))
             .chain(
@@ -90,6 +97,7 @@ impl Layout {
             .chain(clients.filter_map(|(index, (client, own))| {
                 Some(host(Part::Clients, index, own.process?[0].ip(), &client.locality))
             }))
+            .chain(gateways.map(|(index, (locality, address))| host(Part::Gateways, index, *address, locality)))
             .collect()
     }
 
@@ -100,10 +108,17 @@ impl Layout {
         own.into_iter().filter_map(|plane| plane.plaintext).collect()
     }
 
-    /// Gives the network the clients' replicas and, with `rtt`, the topology's delays.
+    /// Gives the network the clients' replicas, the borders between networks and, with `rtt`, the topology's delays.
     pub(super) fn wire(&self, topology: &Topology, rtt: bool, links: &mut Links) {
         let hosts = self.hosts();
-        for client in hosts.iter().filter(|host| host.part == Part::Clients) {
+        let is_exposed = |host: &Host<'_>| matches!(host.part, Part::ControlPlane | Part::Gateways);
+        let all = hosts.iter().flat_map(|from| hosts.iter().map(move |to| (from, to)));
+        let blocked = all.filter(|(from, to)| self.are_apart(from, to) && !(is_exposed(from) && is_exposed(to)));
+        let pairs: Arc<Pairs> = Arc::new(blocked.map(|(from, to)| (from.address, to.address)).collect());
+        if !pairs.is_empty() {
+            links.distances.push(Rule { pairs, impairment: Impairment { loss: 1.0, delay: Duration::ZERO } });
+        }
+        for client in hosts.iter().filter(|host| matches!(host.part, Part::Clients | Part::Gateways)) {
             let replicas = self.replicas(client.locality).iter().map(|replica| ipv4(replica.ip())).collect();
             links.replicas.insert(client.address, replicas);
         }
@@ -124,6 +139,10 @@ impl Layout {
         }
     }
 
+    fn are_apart(&self, a: &Host<'_>, b: &Host<'_>) -> bool {
+        self.gateways.are_apart(&a.locality.cluster, &b.locality.cluster)
+    }
+
     /// The hosts in a fault's scope that it affects.
     pub(super) fn affected(&self, fault: &Fault) -> Vec<Host<'_>> {
         let backends = &self.site.backends;
@@ -136,7 +155,12 @@ impl Layout {
         let mut hosts = self.hosts();
         hosts.retain(|host| {
             let as_peer = host.part == Part::ControlPlane && fault.what.contains(&Part::Peers);
-            (fault.what.contains(&host.part) || as_peer)
+            // Other networks reach a scope's backends through its gateways.
+            let as_backend = host.part == Part::Gateways
+                && fault.is_in_network()
+                && fault.what.contains(&Part::Backends)
+                && fault.count.is_none();
+            (fault.what.contains(&host.part) || as_peer || as_backend)
                 && fault.scope.contains(host.locality)
                 && (host.part != Part::Backends || is_chosen(host.index))
         });
@@ -150,7 +174,7 @@ impl Layout {
         for source in self.hosts().iter().filter(|host| from.contains(host.locality)) {
             for target in affected.iter().filter(|target| target.address != source.address) {
                 let peers = source.part == Part::ControlPlane && source.locality.cluster != target.locality.cluster;
-                if fault.what.contains(&target.part) || peers {
+                if fault.what.contains(&target.part) || target.part == Part::Gateways || peers {
                     pairs.insert((source.address, target.address));
                     pairs.extend((!one_way).then_some((target.address, source.address)));
                 }

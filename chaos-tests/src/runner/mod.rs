@@ -6,6 +6,7 @@ pub(crate) mod callers;
 mod faults;
 pub(crate) mod fleet;
 pub(crate) mod folder;
+mod gateways;
 mod kubelet;
 pub(crate) mod layout;
 mod leases;

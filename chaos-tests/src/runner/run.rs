@@ -1,6 +1,7 @@
 //! One run, from an empty folder to a verdict.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,6 +19,7 @@ use super::callers::{Callers, Installed};
 use super::faults::Faults;
 use super::fleet::Fleet;
 use super::folder::{RunFolder, keep_logs};
+use super::gateways;
 use super::layout::Layout;
 use super::network::{Network, Subnet};
 use super::policy::PolicyWriter;
@@ -27,6 +29,7 @@ use super::site::Site;
 use super::steps::{Stage, scope_of_interest};
 use super::timeline::{self, Cue};
 use super::{leases, live, readings};
+use crate::clients::Kind;
 use crate::measure::{Arrival, Backend, BackendId, Client, Record};
 use crate::report::{self, Verdict};
 use crate::runner::load::{Clients, Load};
@@ -185,6 +188,7 @@ impl Run {
         }
         let starting = Instant::now();
         self.fleet.start().await?;
+        self.start_gateways().await?;
         terminal.say(&format!("ready after {:.1} s", starting.elapsed().as_secs_f64()));
         self.show_dashboards(terminal);
         let version = self.policy.version(&self.fleet.living_planes()).await?;
@@ -209,8 +213,34 @@ impl Run {
     }
 
     async fn prepare(&self) -> anyhow::Result<()> {
-        self.site.prepare(&self.options.topology, &self.policy.portolan, &self.paths).await?;
+        self.site
+            .prepare_with(
+                &self.options.topology,
+                &self.layout.gateways,
+                self.service(),
+                &self.policy.portolan,
+                &self.paths,
+            )
+            .await?;
         bootstrap::write_all(&self.site, &self.paths)
+    }
+
+    /// The address of each cluster's replicas, if it has several.
+    fn service(&self) -> Option<IpAddr> {
+        self.network.as_ref().filter(|_| self.scenario.replicas > 1).map(|network| network.subnet.service().into())
+    }
+
+    async fn start_gateways(&mut self) -> anyhow::Result<()> {
+        for envoy @ (locality, address) in &self.layout.gateways.envoys {
+            let installed = self.options.installed.get(&Kind::Envoy).context("Envoy is not installed")?;
+            let plane = self.site.control_planes.iter().find(|plane| plane.cluster == locality.cluster);
+            let mut server = plane.context("the cluster has no control plane")?.xds;
+            server.set_ip(self.service().unwrap_or(server.ip()));
+            let launch = gateways::launch(envoy, server, installed, &self.policy.portolan, &self.paths).await?;
+            self.fleet.start_gateway(locality.clone(), Network::on_host(self.network.as_deref(), *address, launch)?)?;
+        }
+        // Without gossip, no cluster learns of another's gateways.
+        if self.scenario.block_peers { Ok(()) } else { self.layout.gateways.ready().await }
     }
 
     /// Also returns the Envoys that start later, by client.

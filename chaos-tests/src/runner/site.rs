@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use anyhow::Context;
 use portolan_topology::document::{Fields, read_one};
@@ -11,6 +11,7 @@ use portolan_topology::topology::{FullTopology, Topology};
 use serde_json::{Value, json};
 
 use super::addresses::Addresses;
+use super::gateways::Gateways;
 use super::portolan::{Portolan, RunPaths};
 use crate::scenario::{Clients, Experiment, Scenario};
 
@@ -125,27 +126,45 @@ impl Site {
         Ok(Self { control_planes, backends, clients })
     }
 
-    /// Creates the run's directories, topology file and certificates, before any process starts.
+    /// Like [`Site::prepare_with`], on one network.
+    #[cfg(feature = "suites")]
     pub(crate) async fn prepare(
         &self,
         topology: &FullTopology,
         portolan: &Portolan,
         paths: &RunPaths,
     ) -> anyhow::Result<()> {
+        self.prepare_with(topology, &Gateways::default(), None, portolan, paths).await
+    }
+
+    /// Creates the run's directories, topology file and certificates, before any process starts. `service` is an address at
+    /// which gateways reach all replicas of their control plane.
+    pub(super) async fn prepare_with(
+        &self,
+        topology: &FullTopology,
+        gateways: &Gateways,
+        service: Option<IpAddr>,
+        portolan: &Portolan,
+        paths: &RunPaths,
+    ) -> anyhow::Result<()> {
         let clusters = self.control_planes.iter().map(|plane| &plane.cluster);
         paths.make(clusters).context("cannot create the run's directories")?;
-        std::fs::write(paths.topology(), self.topology_file(topology)?).context("cannot write the topology")?;
+        std::fs::write(paths.topology(), self.topology_file(topology, gateways)?)
+            .context("cannot write the topology")?;
         let (certs, topology) = (paths.certs().display().to_string(), paths.topology().display().to_string());
         // The certificates name the real addresses, even if the topology advertises unused ones.
-        let hosts: Vec<String> = self.control_planes.iter().map(|plane| plane.xds.ip().to_string()).collect();
+        let hosts = self.control_planes.iter().map(|plane| plane.xds.ip()).chain(service);
+        let hosts: Vec<String> = hosts.map(|host| host.to_string()).collect();
         let names = hosts.iter().flat_map(|host| ["--name", host]);
-        let arguments: Vec<&str> = ["certs", "dev", &certs, "--topology", &topology].into_iter().chain(names).collect();
+        let mut arguments: Vec<&str> =
+            ["certs", "dev", &certs, "--topology", &topology].into_iter().chain(names).collect();
+        arguments.extend(gateways.envoys.first().map(|_| "--network-gateways"));
         portolan.run(&arguments).await?;
         Ok(())
     }
 
-    fn topology_file(&self, topology: &FullTopology) -> anyhow::Result<String> {
-        let text = self.rewritten(topology).to_yaml();
+    fn topology_file(&self, topology: &FullTopology, gateways: &Gateways) -> anyhow::Result<String> {
+        let text = self.rewritten(topology, gateways).to_yaml();
         if topology.boundaries.is_empty() {
             return Ok(text);
         }
@@ -158,8 +177,8 @@ impl Site {
         Ok(format!("{file:#}"))
     }
 
-    /// The topology with the run's addresses. All clusters share one network, so gateways are removed.
-    fn rewritten(&self, topology: &Topology) -> Topology {
+    /// The topology with the run's addresses and networks.
+    fn rewritten(&self, topology: &Topology, gateways: &Gateways) -> Topology {
         let mut topology = topology.clone();
         let network = topology.clusters().next().map(|cluster| cluster.network.clone());
         for cluster in topology.regions.iter_mut().flat_map(|region| &mut region.clusters) {
@@ -170,6 +189,7 @@ impl Site {
             }
             cluster.gateways = Vec::new();
             cluster.network = network.clone().unwrap_or_else(|| cluster.network.clone());
+            gateways.rewrite(cluster);
         }
         topology
     }

@@ -48,6 +48,8 @@ const MORE: &[Builtin] = builtin![
     "failover-unreachable",
     "failover-partitioned",
     "failover-silent",
+    "gateway-silent",
+    "zone-behind-gateway",
     "failover-failing",
     "replica-silent",
     "pod-failing",

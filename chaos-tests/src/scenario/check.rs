@@ -71,6 +71,7 @@ pub(super) fn check(file: doc::File, topology: &Topology, kinds: &[Kind], report
         clients,
         replicas: spec.replicas.map_or(1, |replicas| *replicas),
         rtt: spec.rtt,
+        networks: spec.networks,
         policies,
         routes,
         block_peers: spec.block == doc::Block::Peers,
@@ -83,7 +84,7 @@ pub(super) fn check(file: doc::File, topology: &Topology, kinds: &[Kind], report
     for job in spec.clients.iter().filter_map(|raw| raw.job.as_ref()).filter(|_| scenario.needs_network()) {
         report
             .error(job.span, "a job cannot run in network namespaces")
-            .expected("no network faults, `rtt` or `replicas`");
+            .expected("no network faults, `networks`, `rtt` or `replicas`");
     }
     // Expectations refer to steps and services. If any of those are invalid, checking them would add spurious errors.
     if !whole || scenario.clients.len() != spec.clients.len() {

@@ -43,6 +43,8 @@ pub(super) struct Spec {
     #[serde(default)]
     pub(super) rtt: bool,
     #[serde(default)]
+    pub(super) networks: Networks,
+    #[serde(default)]
     pub(super) select: BTreeMap<String, Spanned<ScopeText>>,
     #[serde(default)]
     pub(super) steps: List<Spanned<Step>>,
@@ -186,6 +188,16 @@ pub(super) struct Demand {
     pub(super) service: Option<Spanned<String>>,
 }
 
+/// Which clusters reach each other's pods directly.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Networks {
+    #[default]
+    Flat,
+    Topology,
+    PerCluster,
+}
+
 /// The hosts in a scope that a fault affects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -195,6 +207,8 @@ pub(crate) enum Part {
     Clients,
     /// Control planes, but only their links to those of other clusters.
     Peers,
+    /// The Envoys of network gateways.
+    Gateways,
 }
 
 impl From<What> for Part {

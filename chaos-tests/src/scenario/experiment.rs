@@ -9,6 +9,7 @@ use portolan_topology::policy::Scope;
 use portolan_topology::topology::Topology;
 
 use super::claim::Claim;
+use super::document::Networks;
 use super::fault::Fault;
 use super::job::Job;
 use super::model::{Action, Between, Target, Wanted, describe};
@@ -31,6 +32,7 @@ pub struct Experiment {
     pub(crate) replicas: u16,
     /// Whether links between regions have the topology's round-trip times.
     pub(crate) rtt: bool,
+    pub(crate) networks: Networks,
     pub(crate) steps: Vec<Event>,
     pub(crate) duration: Duration,
     pub(crate) expectations: Vec<Check>,
@@ -260,6 +262,7 @@ impl Experiment {
             detect: Duration::ZERO,
             replicas: 1,
             rtt: false,
+            networks: Networks::Flat,
             steps: Vec::new(),
             duration: Duration::ZERO,
             expectations: Vec::new(),
@@ -268,7 +271,14 @@ impl Experiment {
 
     /// Whether each process needs a network namespace.
     pub(crate) fn needs_network(&self) -> bool {
-        self.rtt || self.replicas > 1 || self.steps.iter().filter_map(Event::fault).any(Fault::is_in_network)
+        self.rtt
+            || self.has_gateways()
+            || self.replicas > 1
+            || self.steps.iter().filter_map(Event::fault).any(Fault::is_in_network)
+    }
+
+    pub(crate) fn has_gateways(&self) -> bool {
+        self.networks != Networks::Flat
     }
 
     /// Whether a client runs in its own process, not in the runner's.

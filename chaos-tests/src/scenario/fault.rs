@@ -64,6 +64,7 @@ impl fmt::Display for Fault {
             (Part::Backends, None) => "backends".to_owned(),
             (Part::ControlPlane, _) => "control planes".to_owned(),
             (Part::Clients, _) => "clients".to_owned(),
+            (Part::Gateways, _) => "gateways".to_owned(),
             (Part::Peers, _) => "peer links".to_owned(),
         });
         let scope =

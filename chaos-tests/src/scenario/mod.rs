@@ -23,7 +23,7 @@ use portolan_topology::document::{self as documents, Fields};
 use portolan_topology::topology::Topology;
 
 pub(crate) use claim::Claim;
-pub(crate) use document::Part;
+pub(crate) use document::{Networks, Part};
 pub use experiment::Experiment;
 pub(crate) use experiment::{Change, Check, ClientGroup, Demand, Event, Goal, ServiceSpec, Success, localities};
 pub(crate) use fault::{Effect, Fault, Impairment};

@@ -77,6 +77,7 @@ expect: [{name: e, clientsIn: $lost, p99Within: {factor: 1.5}}]
 ---
 replicas: 2
 rtt: true
+networks: perCluster
 clients: [{service: cart.shop, rate: 200, kinds: [envoy], startAt: 1s}]
 expect: [{name: e, kinds: [envoy, rust], successPercent: {min: 99, within: 1s, fasterThan: 1s, minCalls: 2000}}]
 ---

@@ -22,7 +22,7 @@ pub(crate) struct Rule {
 #[derive(Debug)]
 pub(crate) struct Links {
     pub hosts: HashSet<Ipv4Addr>,
-    /// The topology's delays.
+    /// The topology's delays, and the borders between its networks.
     pub distances: Vec<Rule>,
     /// The active faults.
     pub faults: Vec<Rule>,

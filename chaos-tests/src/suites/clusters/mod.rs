@@ -27,7 +27,7 @@ const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/clusters");
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// In the order in which they run. The part before the colon names a function of `checks.sh`, and the check's report.
-const CHECKS: [&str; 13] = [
+const CHECKS: [&str; 15] = [
     "images: the Dockerfile builds on stand-ins for its base images",
     "guide: the commands of docs/kubernetes.md end in a failover",
     "silent-node: clients lose at most 10 s of calls, or 30 s with their replica",
@@ -38,6 +38,8 @@ const CHECKS: [&str; 13] = [
     "silent-cluster: traffic leaves within 10 s, and returns with the cluster",
     "topology-change: every replica reloads it, and no call fails",
     "certificate-rotation: every replica reloads it, and no call fails",
+    "networks: calls fail over through gateways, encrypted, between overlapping pod networks",
+    "conformance: the core tests of the Gateway API pass",
     "inject: the command replaces the admission policy",
     "lost-volume: the documented commands replace a replica",
     "helm-upgrade: no call fails from the last release and back",
@@ -92,7 +94,7 @@ pub(crate) async fn run(arguments: Arguments, terminal: &Terminal) -> anyhow::Re
             arguments.released.is_some() || !checks.iter().any(|check| check.name.starts_with("helm-upgrade")),
             "helm-upgrade needs the last release: pass --released DIR, name other checks, or run `bash .ci/run clusters`"
         );
-        return Err(isolated(&arguments).await?.exec()).context("cannot run isolate.sh");
+        return Err(isolated(&arguments, &checks).await?.exec()).context("cannot run isolate.sh");
     }
     let began = Instant::now();
     output(&mut Command::new(Path::new(SCRIPTS).join("up.sh"))).context("the clusters did not start")?;
@@ -131,7 +133,7 @@ async fn run_check(name: &'static str, reports: Reports) -> anyhow::Result<()> {
 }
 
 /// Installs and builds what the scripts use, and returns the command that continues this run without a route out.
-async fn isolated(arguments: &Arguments) -> anyhow::Result<Command> {
+async fn isolated(arguments: &Arguments, checks: &[Check<Reports>]) -> anyhow::Result<Command> {
     let scripts = Path::new(SCRIPTS);
     let program = std::env::current_exe().context("cannot find the path of this executable")?;
     let mut command = Command::new(scripts.join("isolate.sh"));
@@ -140,6 +142,15 @@ async fn isolated(arguments: &Arguments) -> anyhow::Result<Command> {
         clients::cache().ok().context("cannot choose a directory for the clients: set XDG_CACHE_HOME or HOME")?;
     for (variable, recipe) in [("GRPC_GO", &recipe::GRPC_GO), ("GRPCIO", &recipe::GRPCIO)] {
         command.env(variable, install(recipe, &cache).await?);
+    }
+    let runs = |name| checks.iter().any(|check| check.name.starts_with(name));
+    command.env_remove("ENVOY").env_remove("CONFORMANCE");
+    if runs("networks") || runs("conformance") {
+        command.env("ENVOY", install(&recipe::ENVOY, &cache).await?);
+    }
+    if runs("conformance") {
+        command
+            .env("CONFORMANCE", output(Command::new(scripts.join("build-conformance.sh")).stderr(Stdio::inherit()))?);
     }
     let programs = arguments.programs.clone().map_or_else(|| build(&program), Ok)?;
     std::fs::create_dir_all(&arguments.report).with_context(|| arguments.report.display().to_string())?;

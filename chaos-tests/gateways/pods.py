@@ -1,0 +1,94 @@
+"""Backends that answer with their name, and the manifests that describe them."""
+
+import json
+import ssl
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+import grpc
+
+PORTS = {"grpc": 8080, "admin": 8081, "tls": 8443, "http": 80, "https": 443}
+TARGET_OFFSET = 9000
+
+
+class Pod:
+    """Serves every port of PORTS."""
+
+    def __init__(self, name, zone, address, certificate):
+        self.name, self.zone, self.address, self.ready = name, zone, address, True
+        self.grpc = [self.serve_grpc(port, certificate) for port in ("grpc", "admin", "tls")]
+        self.http = [self.serve_http(port, certificate) for port in ("http", "https")]
+
+    def serve_grpc(self, port, certificate):
+        answer = f"{self.name}:{port}".encode()
+        methods = {
+            "Call": grpc.unary_unary_rpc_method_handler(lambda *_: answer),
+            "Stream": grpc.stream_stream_rpc_method_handler(lambda requests, _: (answer for _ in requests)),
+        }
+        server = grpc.server(ThreadPoolExecutor(4), [grpc.method_handlers_generic_handler("Echo", methods)])
+        address = f"{self.address}:{PORTS[port] + TARGET_OFFSET}"
+        if port == "tls":
+            chain, key = (file.read_bytes() for file in certificate)
+            server.add_secure_port(address, grpc.ssl_server_credentials([(key, chain)]))
+        else:
+            server.add_insecure_port(address)
+        server.start()
+        return server
+
+    def serve_http(self, port, certificate):
+        name = self.name
+
+        class Handler(BaseHTTPRequestHandler):
+            def do_GET(self):
+                sent = self.rfile.read(int(self.headers.get("content-length", 0)))
+                headers = {key.lower(): value for key, value in self.headers.items()}
+                body = json.dumps({"pod": name, "path": self.path, "headers": headers, "bytes": len(sent)})
+                self.send_response(200)
+                self.send_header("content-length", len(body))
+                self.end_headers()
+                self.wfile.write(body.encode())
+
+            do_POST = do_GET
+
+            def log_message(self, *_):
+                pass
+
+        server = ThreadingHTTPServer((self.address, PORTS[port] + TARGET_OFFSET), Handler)
+        server.handle_error = lambda *_: None
+        if port == "https":
+            context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+            context.load_cert_chain(*certificate)
+            server.socket = context.wrap_socket(server.socket, server_side=True, do_handshake_on_connect=False)
+        threading.Thread(target=server.serve_forever, args=[0.05], daemon=True).start()
+        return server
+
+    def stop(self):
+        for server in self.grpc:
+            server.stop(0).wait()
+        for server in self.http:
+            server.shutdown()
+            server.server_close()
+
+
+def service(name, pods, ports=tuple(PORTS), offset=0):
+    """A Service and its EndpointSlice. `offset` is added to the Service's port numbers."""
+    name, namespace = name.split(".")
+    metadata = {"name": name, "namespace": namespace, "labels": {"kubernetes.io/service-name": name}}
+    spec = {"ports": [{"name": port, "port": PORTS[port] + offset, "appProtocol": port} for port in ports]}
+    return [
+        {"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec},
+        {
+            "apiVersion": "discovery.k8s.io/v1",
+            "kind": "EndpointSlice",
+            "metadata": metadata,
+            "addressType": "IPv4",
+            "ports": [{"name": port, "port": PORTS[port] + TARGET_OFFSET} for port in ports],
+            "endpoints": [{"addresses": [it.address], "zone": it.zone, "conditions": {"ready": it.ready}} for it in pods],
+        },
+    ]
+
+
+def gateway_object(kind, name, annotations=None, **spec):
+    metadata = {"name": name, "namespace": "shop", "annotations": annotations or {}}
+    return {"apiVersion": "gateway.networking.k8s.io/v1", "kind": kind, "metadata": metadata, "spec": spec}

@@ -1,0 +1,144 @@
+"""Calls between networks, through network gateways and hand-written ones."""
+
+import json
+import queue
+import shutil
+import ssl
+
+from lab import ENVOYS, PLANES, ZONES, Lab, call, calls
+from pods import gateway_object, service
+
+WEST = ("west-a:grpc", "west-b:grpc")
+
+
+class Networks(Lab):
+    def setUp(self):
+        super().setUp()
+        self.west = [self.pod("west-a"), self.pod("west-b")]
+        self.write("west/cart.json", service("cart.shop", self.west))
+
+    def test_every_name_and_port_crosses(self):
+        self.write("west/stock.json", service("stock.shop", self.west, offset=100))
+        self.write("east/stock.json", service("stock.shop", []))
+        self.start_all()
+        for name in ("cart.shop", "cart", "cart.shop.", "cart.shop.svc.clusterset.local:8080", "stock.shop:8080"):
+            self.assertEqual(set(calls(self.dial(f"xds:///{name}"))), set(WEST), name)
+        forged = {"x-portolan-destination": "cart.shop:8080"}
+        self.assertEqual(set(calls(self.dial("xds:///cart.shop:8081"), **forged)), {"west-a:admin", "west-b:admin"})
+        self.assertRegex(call(self.dial("xds:///cart.shop:8443", tls=True)), "west-.:tls")
+        self.assertEqual(json.loads(self.portolan("status -o json")).get("problems", []), [])
+
+    def test_drains_policy_and_demand_apply_behind_the_gateway(self):
+        self.write("east/cart.json", service("cart.shop", [self.pod("east-a")]))
+        self.start_all()
+        self.policy(locality={"failback": {"holdDown": "0s", "ramp": "0s"}})
+        channel = self.dial("xds:///cart.shop")
+        with self.no_failed_call(channel):
+            self.portolan("drain cluster=east --reason test --over 0s")
+            self.expect(channel, *WEST)
+            self.portolan("drain zone=west-a --reason test --over 0s --restore-over 0s --wait")
+            self.assertEqual(set(calls(channel)), {"west-b:grpc"})
+            answer = json.loads(self.portolan("what-if --demand 2x --service cart.shop -o json", "west"))
+            self.assertEqual({flow["source"]["cluster"] for flow in answer["cases"][0]["services"][0]["flows"]}, {"east"})
+            self.portolan("undrain zone=west-a")
+            self.expect(channel, *WEST)
+        self.policy(loadBalancer={"type": "RingHash", "ringHash": {"header": "user"}})
+        self.until(lambda: self.assertEqual([len(calls(channel, 20, user=user)) for user in "abcd"], [1] * 4))
+        self.policy(stayWithin="Cluster")
+        self.expect(channel, "east-a:grpc")
+
+    def test_only_gateways_of_the_topology_reach_only_exported_services(self):
+        labels = {"portolan.dev/export": "false"}
+        private = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "vault", "labels": labels}}
+        self.write("west/vault.json", [private, *service("keys.vault", self.west)])
+        self.write("east/stock.json", service("stock.shop", [self.pod("east-a")]))
+        self.write("west/stock.json", service("stock.shop", []))
+        self.start_all("--proxy-port=3128")
+        shutil.copytree(self.folder / "certs", self.folder / "other")
+        (self.folder / "other.json").write_text((self.folder / "topology.json").read_text().replace("east", "north"))
+        self.issue("other", "other.json")
+        self.issue("foreign")
+
+        def status(identity, destination):
+            files = ["--cert", f"{identity}.pem", "--key", f"{identity}-key.pem"] if identity else []
+            header = f"x-portolan-destination: {destination}"
+            return self.curl("--insecure", *files, "--header", header, f"https://{ENVOYS['west-a']}:15443")[0]
+
+        self.fetch("--proxy", f"{ENVOYS['west-a']}:3128", "http://keys.vault.svc.cluster.local")
+        destinations = ("cart.shop:80", "keys.vault:80", "stock.shop:80")
+        self.assertEqual([status("certs/east.gateway", it) for it in destinations], [200, 503, 503])
+        for identity in (None, "certs/client", "certs/east", "other/north.gateway", "foreign/east.gateway"):
+            self.assertEqual(status(identity, "cart.shop:80"), 0, identity)
+
+        self.kill("east-b")
+        self.start_envoy("east-b", "client", f"--network-gateway={ENVOYS['east-b']}")
+        self.until(lambda: self.assertIn("spiffe://lab/network-gateway/east", (self.folder / "east-b.log").read_text()))
+
+    def test_rotation_restarts_and_new_services_fail_no_call(self):
+        self.start_all()
+        channel, requests = self.dial("xds:///cart.shop"), queue.Queue()
+        self.addCleanup(requests.put, None)
+        stream = channel.stream_stream("/Echo/Stream")(iter(requests.get, None))
+        requests.put(b"")
+        first = next(stream)
+        with self.no_failed_call(channel):
+            shutil.copytree(self.folder / "certs", self.folder / "renewed")
+            self.issue("renewed")
+            for file in self.folder.glob("renewed/*.gateway*"):
+                file.rename(self.folder / "certs" / file.name)
+            for zone in ZONES:
+                new = (self.folder / f"certs/{zone[:4]}.gateway.pem").read_text()
+                self.until(lambda at=(ENVOYS[zone], 15443), new=new: self.assertEqual(ssl.get_server_certificate(at), new))
+            for cluster in PLANES:
+                self.kill(cluster)
+            self.expect(channel, *WEST)
+            shutil.rmtree(self.folder / "data-west")
+            for cluster in PLANES:
+                self.start_plane(cluster)
+            self.write("west/stock.json", service("stock.shop", self.west))
+            self.expect(self.dial("xds:///stock.shop"), *WEST)
+        requests.put(b"")
+        self.assertEqual(next(stream), first)
+
+    def test_dead_gateways_are_left_and_reported(self):
+        self.write("east/stock.json", service("stock.shop", [self.pod("east-a")]))
+        self.write("west/stock.json", service("stock.shop", self.west))
+        self.start_all()
+        channel = self.dial("xds:///cart.shop")
+        for zone in ("east-a", "west-a"):
+            self.expect(channel, *WEST)
+            self.kill(zone)
+            self.until(lambda: self.assertEqual(set(calls(channel)), set(WEST)), seconds=5)
+        self.kill("west-b")
+        reason = "no network gateway of east reaches that of west"
+        self.until(lambda: self.assertIn(reason, self.portolan("status")))
+        self.assertIn(reason, self.portolan("what-if --lose cluster=east", check=False))
+        self.assertIn(reason, self.portolan("drain cluster=east --reason test", check=False))
+        self.start_gateway("west-a")
+        self.expect(channel, *WEST)
+        self.until(lambda: self.assertNotIn(reason, self.portolan("status")))
+
+    def test_a_hand_written_gateway_is_used_for_what_it_routes(self):
+        self.write_topology({"west": [f"{ENVOYS['west-a']}:15443"]})
+        self.write("east/cart.json", service("cart.shop", [self.pod("east-a")]))
+        listeners, addresses = [{"name": "calls", "port": 15443, "protocol": "HTTP"}], [{"value": ENVOYS["west-a"]}]
+        edge = gateway_object("Gateway", "edge", gatewayClassName="portolan", listeners=listeners, addresses=addresses)
+        self.write("west/edge.json", edge)
+        for cluster in PLANES:
+            self.start_plane(cluster)
+        self.policy(locality={"failback": {"holdDown": "0s", "ramp": "0s"}})
+        self.assertIn("assumed to admit every service", self.portolan("status"))
+        self.start_envoy("west-a", "client", "--gateway=shop/edge")
+        self.until(lambda: self.assertIn("port 8080 cannot fail over to west", self.portolan("status")))
+        self.assertIn("not drained", self.portolan("what-if --drain cluster=east --service cart.shop", check=False))
+        drain = "drain cluster=east --reason test --over 0s"
+        self.assertIn("the gateways of west have no route for it", self.portolan(drain, check=False))
+
+        channel = self.dial("xds:///cart.shop")
+        with self.no_failed_call(channel):
+            self.portolan(f"{drain} --force")
+            self.expect(channel, "east-a:grpc")
+            rules = [{"backendRefs": [{"name": "cart", "port": 8080}]}]
+            self.write("west/route.json", gateway_object("GRPCRoute", "cart", parentRefs=[{"name": "edge"}], rules=rules))
+            self.expect(channel, "west-a:grpc")
+        self.expect(self.dial("xds:///cart.shop:8081"), "east-a:admin")

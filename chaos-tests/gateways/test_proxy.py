@@ -1,0 +1,57 @@
+"""The forward proxy, for callers without xDS."""
+
+import json
+import sys
+
+import grpc
+from lab import ENVOYS, Lab
+from pods import gateway_object, service
+
+PROXY = f"{ENVOYS['east-a']}:3128"
+PYTHON = "import sys, urllib.request; print(urllib.request.urlopen(sys.argv[1]).read().decode())"
+CALLERS = (["curl", "--silent"], [sys.executable, "-c", PYTHON], ["get"])
+
+
+class Proxy(Lab):
+    def setUp(self):
+        super().setUp()
+        self.east = [self.pod("east-a"), self.pod("east-b")]
+        self.write("east/cart.json", service("cart.shop", self.east))
+        self.write("west/cart.json", service("cart.shop", [self.pod("west-a")]))
+        self.start_all("--proxy-port=3128")
+
+    def answers(self):
+        bodies = (self.output(*caller, "http://cart.shop/", http_proxy=f"http://{PROXY}") for caller in CALLERS * 3)
+        return {json.loads(body)["pod"] for body in bodies}
+
+    def test_curl_python_and_go_stay_in_their_zone_and_fail_over(self):
+        channel = grpc.insecure_channel(PROXY, [("grpc.default_authority", "cart.shop:8080")])
+        self.addCleanup(channel.close)
+        self.assertEqual(self.answers(), {"east-a"})
+        self.expect(channel, "east-a:grpc")
+        self.until(lambda: self.assertIn("east-a", self.portolan("loads cart.shop")))
+        self.east[0].stop()
+        self.assertEqual(self.answers(), {"east-b"})
+        for pod in self.east:
+            pod.ready = False
+        self.write("east/cart.json", service("cart.shop", self.east))
+        self.expect(channel, "west-a:grpc")
+        self.assertEqual(self.answers(), {"west-a"})
+        seen = self.fetch("--proxy", PROXY, "--data", "body", "http://cart.shop/a//b?c")
+        self.assertEqual((seen["path"], seen["bytes"], seen["headers"]["host"]), ("/a//b?c", 4, "cart.shop"))
+        self.assertFalse([name for name in seen["headers"] if "portolan" in name or "envoy" in name])
+        self.assertEqual(self.curl("--proxy", PROXY, "http://cart.shop.svc.cluster.local")[0], 503)
+
+    def test_it_follows_routes_and_reaches_only_known_services(self):
+        self.assertEqual(self.fetch("--proxy", PROXY, "--data", "first", "http://cart.shop")["bytes"], 5)
+        for host in (f"{self.east[0].address}:9080", "cart.shop:81", "stock.shop"):
+            self.assertEqual(self.curl("--proxy", PROXY, f"http://{host}")[0], 502, host)
+        self.write("west/stock.json", service("stock.shop", [self.pod("west-b")]))
+        self.until(lambda: self.fetch("--proxy", PROXY, "http://stock.shop"))
+
+        rules = [{"backendRefs": [{"name": "cart", "port": 80}, {"name": "canary", "port": 80}]}]
+        route = gateway_object("HTTPRoute", "cart", parentRefs=[{"group": "", "kind": "Service", "name": "cart"}], rules=rules)
+        self.write("east/route.json", [route, *service("canary.shop", [self.pod("east-a", "canary")])])
+        self.until(lambda: self.assertEqual(self.answers(), {"east-a", "canary"}))
+        self.portolan("drain cluster=east --reason test --over 0s")
+        self.until(lambda: self.assertEqual(self.answers(), {"west-a"}))

@@ -1,0 +1,28 @@
+# A region without backends calls other networks. One Envoy of its own gateway goes silent, and then one of its main
+# failover region. Each costs every kind of client at most 5 s, and the failover weights stay.
+apiVersion: portolan.dev/v1alpha1
+kind: Scenario
+metadata: {name: gateway-silent}
+spec:
+  topology: topologies/two-zones.yaml
+  networks: perCluster
+  select:
+    zone: {zone: first}
+    home: {region: first}
+  services:
+    - name: checkout.shop
+      port: 8080
+      backendsPerZone: 1
+      latency: 10ms
+      zones: [{scope: $home, backends: 0}]
+  clients:
+    - {service: checkout.shop, within: $zone, rate: 105, kinds: [rust, grpcio, grpc-go, grpc-java, grpc-js, envoy]}
+  steps:
+    - {name: own, at: 12s, partition: {scope: $zone, what: [gateways]}}
+    - {name: other, at: 30s, partition: {scope: {zone: us-west-2a}, what: [gateways]}}
+  duration: 46s
+  expect:
+    - {name: before, until: 11s, failed: {max: 0}}
+    - {name: own, from: 17s, until: 29s, perKind: true, successPercent: {min: 100}}
+    - {name: other, from: 35s, perKind: true, successPercent: {min: 100}}
+    - {name: by-weight, from: 17s, until: 29s, answeredPercent: {scope: {region: us-west}, min: 65, max: 75}}
