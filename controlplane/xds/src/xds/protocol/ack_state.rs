@@ -486,6 +486,10 @@ impl AckState {
         (version, self.last)
     }
 
+    pub(in crate::xds) fn has_responded(&self) -> bool {
+        self.last > 0
+    }
+
     /// The number of the response with this nonce, if there was such a response.
     pub(in crate::xds) fn issued(&self, kind: Kind, nonce: &str) -> Option<u64> {
         number_of(kind, nonce).filter(|number| (1..=self.last).contains(number))

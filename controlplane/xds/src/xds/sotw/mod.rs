@@ -64,6 +64,8 @@ impl Variant for StateOfTheWorld {
         let acks = &mut self.subscription.acks;
         let meaning = match (nonce.is_empty(), acks.issued(kind, nonce)) {
             (true, _) => Meaning::Subscription,
+            // Older Envoys repeat the nonce of their previous stream until they get a response.
+            (false, None) if !acks.has_responded() => Meaning::Subscription,
             (false, None) => return Ok((Meaning::Stale, Changes::default())),
             (false, Some(number)) => match (acks.answer(number, request.error, now), request.error) {
                 (_, Some(_)) => Meaning::Nack,

@@ -323,6 +323,15 @@ fn an_answer_to_an_older_response_is_no_answer_to_the_last() {
 }
 
 #[test]
+fn a_first_request_with_the_nonce_of_an_earlier_stream_is_answered() {
+    let (mut peer, names) = (Peer::default(), ["a".to_owned()]);
+    let request = Request { kind: Kind::Eds, version_info: "", names: &names, nonce: "EDS-7", error: None };
+    assert_eq!(peer.stream.request(request, Instant::now()).unwrap().0, Meaning::Subscription);
+    peer.set(Kind::Eds, "a", "1");
+    assert_eq!(peer.flush(), ["EDS a=1"]);
+}
+
+#[test]
 fn requests_on_an_invented_nonce_change_nothing() {
     let mut peer = Peer::default();
     peer.subscribe(Kind::Eds, &["a"]);
