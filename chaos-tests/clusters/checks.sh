@@ -128,8 +128,10 @@ is_not_injected() {
 
 inject() {
   trap 'upgrade east --reuse-values; save_state' EXIT
+  has '✓ injection' portolan check --context kind-east
   east delete mutatingadmissionpolicybindings --all
   within 30 is_not_injected
+  has 'injection .*not active' portolan check --context kind-east
   bash -euxo pipefail -c "$(documented inject)"
   east -n shop rollout status deployment/frontend --timeout 1m
   has 'in west-1' east -n shop exec deployment/frontend -- call xds:///checkout.shop

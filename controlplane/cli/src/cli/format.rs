@@ -47,9 +47,18 @@ pub(super) fn json(value: &Value) -> String {
     format!("{value:#}\n")
 }
 
+/// Serializes YAML that kubectl can parse. It rejects a block scalar that begins with a tab, so such text is quoted.
+pub(super) fn to_yaml(value: &Value) -> anyhow::Result<String> {
+    let text = serde_saphyr::to_string(value)?;
+    if !text.contains('\t') {
+        return Ok(text);
+    }
+    Ok(serde_saphyr::to_string_with_options(value, serde_saphyr::ser_options! { prefer_block_scalars: false })?)
+}
+
 /// As YAML.
 pub(super) fn yaml(value: &Value) -> Result<String, Failure> {
-    let text = serde_saphyr::to_string(value)?;
+    let text = to_yaml(value)?;
     // Control characters get escaped, which YAML allows only in double quotes. JSON is YAML that always has them.
     Ok(if output::lines(&text) == text { text } else { json(value) })
 }

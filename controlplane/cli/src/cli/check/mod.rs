@@ -5,6 +5,7 @@ mod clock;
 mod cluster;
 mod finding;
 mod hardening;
+mod injection;
 mod peers;
 mod permissions;
 mod plane;
@@ -178,6 +179,9 @@ impl Check {
         };
         report.findings.push(cluster::pods(&pods, &self.at.cluster.with_pod(None).describe()));
         report.findings.extend(cluster::replicas(client, &pods).await);
+        if !pods.is_empty() {
+            report.findings.push(injection::check(client, namespace).await);
+        }
         if let Some(account) = cluster::account(&pods) {
             let who = Who::Account(namespace, &account);
             let fix = "helm upgrade with rbac.create=true, or grant it these permissions";

@@ -7,7 +7,7 @@ use portolan_topology::address::HostPort;
 use serde_json::{Value, json};
 
 use super::super::bootstrap::{Security, grpc};
-use super::super::output;
+use super::super::{format, output};
 
 const VOLUME: &str = "portolan-xds";
 const DIRECTORY: &str = "/var/run/secrets/portolan.dev";
@@ -34,7 +34,7 @@ impl Injection {
             if injected == objects {
                 written.push(document);
             } else {
-                written.extend(injected.iter().map(serde_saphyr::to_string).collect::<Result<Vec<_>, _>>()?);
+                written.extend(injected.iter().map(format::to_yaml).collect::<Result<Vec<_>, _>>()?);
             }
         }
         // Printing escapes control characters, which keeps the meaning of JSON but not that of YAML.

@@ -80,6 +80,12 @@ fn scalars_mean_what_they_mean_to_kubectl() {
 }
 
 #[test]
+fn text_that_begins_with_a_tab_is_quoted() {
+    let pod = r#"{kind: Pod, spec: {containers: [{name: app, args: ["\ta\nb\n"]}]}}"#;
+    assert!(inject("xds.test:1", pod).0.contains(r#"- "\ta\nb\n""#));
+}
+
+#[test]
 fn text_that_printing_escapes_keeps_its_meaning() {
     let printed = output::lines(&inject("xds.test:1", "kind: ConfigMap\ndata:\n  a: |\n    x\u{202b}y\n").0);
     assert_eq!(serde_saphyr::from_str::<Value>(&printed).unwrap()["data"]["a"], "x\u{202b}y\n");
