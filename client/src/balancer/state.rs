@@ -26,6 +26,8 @@ use crate::xds::model::{Assignment, EndpointHealth, OutlierDetection, Warmup};
 const CONNECT_ALL: usize = 200;
 /// The longest that newly usable endpoints of a large locality wait, to be added to its layout in one batch.
 const BATCH: Duration = Duration::from_millis(50);
+/// How long the first calls wait for a nearer priority that is still connecting, once a farther one is ready.
+const HEAD_START: Duration = Duration::from_millis(250);
 /// The longest interval between health evaluations.
 const LONGEST_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -47,6 +49,8 @@ pub(super) struct State<T> {
     due: Option<Instant>,
     /// The deadline for adding waiting endpoints to their layouts, however few they are.
     batch: Option<Instant>,
+    /// When [`HEAD_START`] ends. `None` until an endpoint has been usable.
+    head_start: Option<Instant>,
     /// The locality shares in the current snapshot.
     published: Vec<f64>,
     /// The number of priorities to keep connected, and a version that changes whenever the wanted endpoints may.
@@ -125,6 +129,7 @@ impl<T: Default> State<T> {
             last_failure: None,
             due: None,
             batch: None,
+            head_start: None,
             published: Vec::new(),
             reach: 0,
             wanted: 0,
@@ -444,7 +449,11 @@ impl<T> State<T> {
         self.due =
             self.localities.iter().filter_map(|locality| locality.past.presence.next_change(now, failback)).min();
         self.look_at_tiers(&tiers);
-        let shares: Vec<f64> = shares(&tiers).into_iter().flatten().collect();
+        let mut shares: Vec<f64> = shares(&tiers).into_iter().flatten().collect();
+        if let Some(until) = self.awaits_nearer(now) {
+            shares.fill(0.0);
+            self.due = Some(until);
+        }
         let nobody = shares.iter().all(|share| *share == 0.0);
         if !relaid && !nobody && shares == self.published {
             return None;
@@ -460,6 +469,21 @@ impl<T> State<T> {
         snapshot.dropping = assignment.drops.iter().any(|drops| !drops.is_empty()).then_some(assignment);
         self.published = shares;
         Some(snapshot)
+    }
+
+    /// Until when the first calls wait, if they would only go far because that connection opened first.
+    fn awaits_nearer(&mut self, now: Instant) -> Option<Instant> {
+        if self.head_start.is_some_and(|until| until <= now) {
+            return None;
+        }
+        let ready = self.localities.iter().find(|locality| locality.is_usable())?.priority;
+        let is_nearer = |entry: &&Entry<T>| entry.healthy && self.localities[entry.locality].priority < ready;
+        let is_connecting = self.entries.values().filter(is_nearer).any(|entry| entry.status == Status::Connecting);
+        let until = self.head_start.get_or_insert(now + HEAD_START);
+        if !is_connecting {
+            *until = now;
+        }
+        (now < *until).then_some(*until)
     }
 
     /// Ends all ejections once no other endpoint is left to take the traffic: a poor response is better than none.

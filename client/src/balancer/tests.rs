@@ -103,6 +103,19 @@ async fn only_ready_and_healthy_endpoints_are_picked() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn first_calls_wait_briefly_for_a_nearer_priority_that_is_connecting() {
+    for (nearer, wait, port) in [(Status::Ready, 0, 1), (down(), 0, 2), (Status::Connecting, 250, 2)] {
+        let balancer = balancer(&[&[("a", 1, &[(1, 1, OK)])], &[("b", 1, &[(2, 1, OK)])]]);
+        report(&balancer, 1, &Status::Connecting);
+        report(&balancer, 2, &Status::Ready);
+        assert_eq!(balancer.pick(&ANY).unwrap_err(), PickError::Connecting { cluster: "checkout".into() });
+        tokio::time::advance(Duration::from_millis(wait)).await;
+        report(&balancer, 1, &nearer);
+        near(&shares_of(&balancer, &[port], 10), &[1.0]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn errors_say_why() {
     let balancer = Balancer::<()>::new(LeastRequest, 1);
     assert_eq!(balancer.pick(&ANY).unwrap_err(), PickError::NoAssignment);
