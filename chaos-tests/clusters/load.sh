@@ -65,7 +65,7 @@ client() {
     rust) command="/chaos call $target --timeout-ms 1000" mounts=("chaos=$CHAOS") ;;
     grpc-go) command="/go/caller $target --rate 0 --timeout 1" mounts=("go=$GRPC_GO/bin") ;;
     grpcio)
-      command="/python/bin/python3 /grpcio/caller.py $target --rate 0 --timeout 1 --keepalive"
+      command="/python/bin/python3 /grpcio/caller.py $target --rate 0 --timeout 1"
       env='{name: PYTHONPATH, value: /packages}, {name: LD_LIBRARY_PATH, value: /python/lib},'
       mounts=("python=$python_home" "packages=$python_packages" "grpcio=$GRPCIO")
       ;;

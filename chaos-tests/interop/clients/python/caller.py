@@ -77,9 +77,8 @@ def main():
     parser.add_argument("--target", required=True)
     parser.add_argument("--rate", type=float, required=True, help="calls per second")
     parser.add_argument("--timeout", type=float, required=True, help="of a call, in seconds")
-    parser.add_argument("--keepalive", action="store_true", help="use the channel option of docs/clients.md")
     options = parser.parse_args()
-    channel = grpc.insecure_channel(options.target, [("grpc.keepalive_time_ms", 300_000)] if options.keepalive else [])
+    channel = grpc.insecure_channel(options.target)
 
     say({"client": "grpcio", "version": grpc.__version__})
     if options.rate == 0:

@@ -1,6 +1,7 @@
 //! The catalog's answer to a query.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use portolan_topology::names::Locality;
@@ -32,6 +33,17 @@ pub struct ServedService {
     pub endpoints: BTreeMap<Locality, Arc<Vec<Endpoint>>>,
     /// The policy in effect.
     pub policy: Arc<Effective>,
+    /// The endpoints that are served but not yet warm.
+    pub warming: BTreeMap<SocketAddr, Warming>,
+}
+
+/// How far an endpoint is in its warm-up.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct Warming {
+    /// The same for endpoints that became ready within one step of the ramp.
+    pub cohort: u64,
+    /// The fraction of its full share that it gets.
+    pub fraction: f64,
 }
 
 impl ServedService {

@@ -11,6 +11,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::answer::Warming;
 use portolan_federation::model::RemoteList;
 use portolan_topology::names::{ClusterName, Locality, ServiceId, ServicePort};
 use portolan_topology::policy::Warmup;
@@ -141,6 +142,9 @@ impl Arrivals {
             for (age, endpoint) in warming {
                 let (fraction, _) = step(warmup, *age);
                 cold += f64::from(endpoint.weight.get()) * (1.0 - fraction);
+                if fraction < 1.0 {
+                    aged.assembled.warming.insert(endpoint.address, cohort(warmup, *age, now));
+                }
             }
             if let Some(state) = aged.assembled.view.localities.get_mut(locality) {
                 state.cold_weight = cold;
@@ -155,7 +159,7 @@ impl Arrivals {
 /// The fraction of its full share that an endpoint of this age gets, and the time until the next step. An endpoint that
 /// serves during its hold period gets the fraction for the end of that period.
 fn step(warmup: &Warmup, age: Duration) -> (f64, Duration) {
-    let step = (warmup.window / STEPS).max(SHORTEST_STEP);
+    let step = step_length(warmup);
     let Some(warming) = age.checked_sub(warmup.hold) else {
         return (warmup.fraction(warmup.hold).unwrap_or(1.0), warmup.hold - age);
     };
@@ -163,6 +167,19 @@ fn step(warmup: &Warmup, age: Duration) -> (f64, Duration) {
     let reached = step.saturating_mul(steps);
     let fraction = warmup.fraction(warmup.hold.saturating_add(reached)).unwrap_or(1.0);
     (fraction, reached.saturating_add(step).min(warmup.window).saturating_sub(warming))
+}
+
+/// A cohort is as warm as its youngest possible member. All cohorts advance together, so that clients get one update per
+/// step, however many endpoints are warming.
+fn cohort(warmup: &Warmup, age: Duration, now: Duration) -> Warming {
+    let length = step_length(warmup);
+    let [cohort, current] = [now.saturating_sub(age), now].map(|time| time.div_duration_f64(length) as u64);
+    let (fraction, _) = step(warmup, length.mul_f64(current.saturating_sub(cohort + 1) as f64));
+    Warming { cohort, fraction }
+}
+
+fn step_length(warmup: &Warmup) -> Duration {
+    (warmup.window / STEPS).max(SHORTEST_STEP)
 }
 
 impl Aged {
@@ -235,6 +252,7 @@ mod tests {
             waiting: BTreeSet::new(),
             awaits_serving: false,
             other_ports: BTreeSet::new(),
+            warming: BTreeMap::new(),
         };
         let warmup = Warmup { hold: Duration::from_secs(60), window: Duration::ZERO, ..Warmup::default() };
         let aged = arrivals.age(&assembled, &port, &warmup, NOW + Duration::from_secs(1));

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::num::NonZeroU32;
 
+use super::answer::Warming;
 use portolan_federation::model::{Fact, RemoteCluster};
 use portolan_topology::names::{ClusterName, Locality, RegionName, ServicePort, ZoneName};
 use portolan_topology::service::{Endpoint, EndpointCounts, EndpointsByZone, Health, Port};
@@ -31,6 +32,8 @@ pub(super) struct Assembled {
     pub(super) awaits_serving: bool,
     /// The other ports whose lists are needed, such as the numbers that other clusters have for this one.
     pub(super) other_ports: BTreeSet<u16>,
+    /// The endpoints that are not yet warm.
+    pub(super) warming: BTreeMap<std::net::SocketAddr, Warming>,
 }
 
 /// Whether the view includes localities whose endpoints have not arrived.
@@ -61,6 +64,7 @@ pub(super) fn assemble(inputs: &Inputs, key: &PlanKey, waiting: Waiting) -> Asse
             waiting: BTreeSet::new(),
             awaits_serving: false,
             other_ports: BTreeSet::new(),
+            warming: BTreeMap::new(),
         },
     };
     if in_scope(key, &inputs.cluster)

@@ -149,7 +149,13 @@ impl ServedService {
     #[must_use]
     pub fn to_model(&self) -> model::ServedService {
         let Self { port, plan, endpoints, policy } = self.clone();
-        model::ServedService { port, plan, endpoints, policy: Arc::new(Arc::unwrap_or_clone(policy).into()) }
+        model::ServedService {
+            port,
+            plan,
+            endpoints,
+            policy: Arc::new(Arc::unwrap_or_clone(policy).into()),
+            warming: [].into(),
+        }
     }
 }
 
@@ -172,7 +178,7 @@ impl model::Served {
             Self::NotYet => Served::NotYet,
             Self::Absent => Served::Absent,
             Self::Present(service) => {
-                let model::ServedService { port, plan, endpoints, policy } = (**service).clone();
+                let model::ServedService { port, plan, endpoints, policy, .. } = (**service).clone();
                 Served::Present(Arc::new(ServedService {
                     port,
                     plan,

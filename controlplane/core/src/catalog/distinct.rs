@@ -111,7 +111,14 @@ mod tests {
             demand: BTreeMap::new(),
             liveness: BTreeMap::new(),
         };
-        Assembled { view, endpoints, waiting: BTreeSet::new(), awaits_serving: false, other_ports: BTreeSet::new() }
+        Assembled {
+            view,
+            endpoints,
+            waiting: BTreeSet::new(),
+            awaits_serving: false,
+            other_ports: BTreeSet::new(),
+            warming: [].into(),
+        }
     }
 
     #[test]

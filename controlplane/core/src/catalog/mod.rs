@@ -64,7 +64,7 @@ pub use self::core::{Explanation, Listed, PlanKey};
 /// The catalog's inputs and answers with all policy fields, which Portolan's crates use. They may change in any release.
 #[doc(hidden)]
 pub mod model {
-    pub use super::answer::{Served, ServedService};
+    pub use super::answer::{Served, ServedService, Warming};
     pub use super::compat::Answers;
     pub use super::core::intended;
     pub use super::inputs::Inputs;

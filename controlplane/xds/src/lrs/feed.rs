@@ -270,7 +270,8 @@ impl Caller {
                 (sample.caller, sample.kind, sample.interval) = (self.number, self.kind, calls.interval);
                 (sample.identity, sample.trust) = (self.identity.hash, self.identity.trust(&calls.name.service));
                 (sample.issued, sample.succeeded, sample.failed) = (report.issued, report.succeeded, report.failed);
-                (sample.in_progress, sample.utilization) = (report.in_progress, utilization(report));
+                sample.in_progress = *calls.open_if_warm.get(destination).unwrap_or(&report.in_progress);
+                sample.utilization = utilization(report);
                 batch.push(destination, sample);
                 *own += 1;
                 input.waiting += 1;

@@ -11,6 +11,8 @@ pub mod evidence;
 pub mod feed;
 mod identity;
 pub mod known;
+mod merge;
+mod open_calls;
 pub mod service;
 pub mod store;
 mod traffic;

@@ -1,6 +1,7 @@
 //! The gRPC service that receives load reports.
 
 use std::cell::LazyCell;
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -30,9 +31,13 @@ use super::drains::{DrainMeter, MeteredStream};
 use super::feed::{Feed, UTILIZATION};
 use super::identity::Identity;
 use super::known::Known;
+use super::merge::Merged;
+use super::open_calls::OpenCalls;
 use super::store::{Calls, INTERVAL, LoadKey, LoadStore, MetricSum, Report, Reporter, SeriesKey};
 use crate::resources::Kind;
+use crate::resources::class::ClientClass;
 use crate::resources::gateway::is_own;
+use crate::resources::groups;
 use crate::resources::name::{ResourceName, split_route};
 use crate::xds_common::Settings;
 use crate::xds_common::budget::Account;
@@ -111,6 +116,7 @@ impl LoadReports {
         let metered = self.drains.as_ref().map(|drains| drains.stream(node));
         Client {
             metered,
+            open_calls: (ClientClass::of(node) == ClientClass::GrpcJs).then(|| OpenCalls::new(account.clone())),
             is_network_gateway: metadata(node, ADDRESS_KEY).is_some(),
             node_locality: NodeLocality::of(node, principal),
             reporter: self.store.reporter_of(account, caller),
@@ -166,7 +172,7 @@ impl LoadReports {
                 self.store.count_invalid();
                 continue;
             };
-            let mut reports = Vec::new();
+            let (mut reports, mut localities) = (Vec::new(), BTreeMap::<_, Merged>::new());
             for upstream in &stats.upstream_locality_stats {
                 let Some(report) = of_locality(upstream, interval) else {
                     self.store.count_invalid();
@@ -189,10 +195,16 @@ impl LoadReports {
                         (endpoint, Some(report)) => reports.push((LoadKey { endpoint, ..key.clone() }, report)),
                     }
                 }
-                reports.push((key, report));
+                let is_warming = upstream.locality.as_ref().is_some_and(|it| groups::is_warming(&it.region));
+                localities.entry(key).or_default().add(report, is_warming);
             }
+            let open_if_warm = localities
+                .iter()
+                .filter_map(|(key, it)| it.open_if_warm().map(|open| (key.upstream.clone(), open)))
+                .collect();
+            reports.extend(localities.into_iter().map(|(key, merged)| (key, merged.all)));
             if !reports.is_empty() || (dropped > 0 && known(&name.service)) {
-                valid.push(Calls { name, dialed, forwarded, interval, dropped, reports });
+                valid.push(Calls { name, dialed, forwarded, interval, dropped, reports, open_if_warm });
             }
         }
         valid
@@ -203,6 +215,7 @@ impl LoadReports {
 struct Client {
     is_network_gateway: bool,
     metered: Option<MeteredStream>,
+    open_calls: Option<OpenCalls>,
     node_locality: NodeLocality,
     reporter: Reporter,
 }
@@ -357,7 +370,12 @@ fn listen(
     stream::once(async move {
         loop {
             match timeout(QUIET, requests.message()).await {
-                Ok(Ok(Some(request))) => reports.take(&mut client, Some(&request)),
+                Ok(Ok(Some(mut request))) => {
+                    if let Some(open_calls) = &mut client.open_calls {
+                        open_calls.complete(&mut request.cluster_stats);
+                    }
+                    reports.take(&mut client, Some(&request));
+                }
                 Ok(Ok(None)) => return None,
                 Ok(Err(status)) => return Some(Err(status)),
                 Err(_) => reports.take(&mut client, None),

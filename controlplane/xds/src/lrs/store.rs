@@ -67,7 +67,7 @@ pub struct MetricSum {
 }
 
 impl MetricSum {
-    fn add(&mut self, other: Self) {
+    pub(super) fn add(&mut self, other: Self) {
         self.requests = self.requests.saturating_add(other.requests);
         self.total += other.total;
     }
@@ -102,6 +102,8 @@ pub(super) struct Calls {
     /// Calls that the client dropped without sending them.
     pub(super) dropped: u64,
     pub(super) reports: Vec<(LoadKey, Report)>,
+    /// For destinations with warming endpoints, the open calls by which their latency is judged.
+    pub(super) open_if_warm: BTreeMap<Locality, u64>,
 }
 
 /// The load of one key over the last window.

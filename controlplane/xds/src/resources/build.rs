@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::outages::Outages;
 use portolan_core::catalog::call::Part;
 use portolan_core::catalog::model::{Served, ServedService};
 use portolan_core::catalog::served;
@@ -162,13 +163,15 @@ pub(super) fn is_unchanged(kind: Kind, before: &Served, now: &Served) -> bool {
         (Served::Present(before), Served::Present(now)) => {
             // Destructure every field, so that adding one forces a review of this function.
             let before = &**before;
-            let ServedService { port, plan, endpoints, policy } = before;
+            let ServedService { port, plan, endpoints, policy, warming } = before;
             let same_service = *port == now.port && *policy == now.policy;
             match kind {
                 Kind::Sds | Kind::Lds => same_service,
                 Kind::Cds => same_service && before.is_sharded() == now.is_sharded(),
                 Kind::Rds => same_service && before.is_usable() == now.is_usable(),
-                Kind::Eds => same_service && *plan == now.plan && *endpoints == now.endpoints,
+                Kind::Eds => {
+                    same_service && *plan == now.plan && *endpoints == now.endpoints && *warming == now.warming
+                }
             }
         }
         _ => false,
@@ -197,7 +200,7 @@ fn present(
             ));
         }
         Kind::Sds | Kind::Rds => return None,
-        Kind::Eds => endpoints::present(asked, service).encode_to_vec(),
+        Kind::Eds => endpoints::present(asked, service, class, &Outages::default()).encode_to_vec(),
         Kind::Lds => listener::present(asked, canonical(Kind::Rds)).encode_to_vec(),
     };
     Some(Encoded::new(kind, asked.clone(), &bytes))

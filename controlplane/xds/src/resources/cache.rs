@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::task::Poll;
 
+use super::outages::Outages;
 use parking_lot::Mutex;
 use portolan_core::catalog::call::{self, Leg, Part, RouteTable};
 use portolan_core::catalog::details::Details;
@@ -140,6 +141,7 @@ struct Latest {
     routes: Routes,
     /// The backends of each route that applies.
     resolved: Vec<Vec<Part>>,
+    outages: Outages,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -332,8 +334,7 @@ impl ResourceCache {
             routed: parsed.routed.clone(),
             pod_cluster: parsed.cluster.clone(),
         };
-        // All classes get the same endpoints.
-        let class = if kind == Kind::Eds { ClientClass::Unknown } else { class };
+        let class = if kind == Kind::Eds { class.for_endpoints() } else { class };
         let tls = tls.filter(|_| kind == Kind::Cds).map(Box::from);
         let key = Key { kind, name: name.clone(), class, static_clusters: static_clusters && kind == Kind::Rds, tls };
         loop {
@@ -412,12 +413,19 @@ impl Shared {
         }
     }
 
-    fn build(&self, key: &Key, parsed: &Target, Latest { served, routes, resolved }: &Latest) -> Lookup {
+    fn build(&self, key: &Key, parsed: &Target, Latest { served, routes, resolved, outages }: &Latest) -> Lookup {
         let one = self.only_pod(parsed, served);
         // The routes of a service do not apply to calls to one of its endpoints.
         let (served, routes) = one.as_ref().map_or((served, routes), |one| (one, &Routes::None));
         let resolved = (!key.static_clusters).then_some(&resolved[..]);
         let mut lookup = build_target(key.kind, &key.name, Some(parsed), served, routes, resolved, key.class);
+        if (key.kind, key.class) == (Kind::Eds, ClientClass::GrpcCore)
+            && !outages.is_empty()
+            && let (Lookup::Present(assignment), Served::Present(service)) = (&mut lookup, served)
+        {
+            let renamed = super::endpoints::present(&key.name, service, key.class, outages);
+            *assignment = Encoded::new(key.kind, key.name.clone(), &prost::Message::encode_to_vec(&renamed));
+        }
         if let (Lookup::Present(cluster), Some(tls)) = (&mut lookup, &key.tls) {
             *cluster =
                 Encoded::cluster(key.name.clone(), cluster.assignment().clone(), &[&cluster.bytes()[..], tls].concat());
@@ -434,14 +442,14 @@ impl Topic {
         let hosts = cache.follow_hosts(&self.leg, &self.rerouted);
         let mut slot = cache.catalog.answers_to(self.leg.call());
         let mut backends = Backends::default();
-        let latest = self.resolve(cache, slot.latest(), &mut backends);
+        let latest = self.resolve(cache, slot.latest(), None, &mut backends);
         let follower =
             cache.tasks.spawn_finite("xDS resource cache", follow(Arc::downgrade(self), slot, self.rerouted.clone()));
         Source { latest, backends, _follower: follower, _hosts: hosts }
     }
 
     /// Combines the catalog's answer with the current routes and the answers for their backends.
-    fn resolve(&self, cache: &Shared, own: Served, backends: &mut Backends) -> Arc<Latest> {
+    fn resolve(&self, cache: &Shared, own: Served, before: Option<&Latest>, backends: &mut Backends) -> Arc<Latest> {
         let (routes, query) = (cache.routes.lock().of(&self.leg), &self.leg.query);
         let latest = backends.follow(&*cache.catalog, &cache.tasks, &self.rerouted, |lookup| {
             let served = self.leg.served(own, lookup);
@@ -452,7 +460,8 @@ impl Topic {
                 }
                 _ => Vec::new(),
             };
-            Arc::new(Latest { served, routes, resolved })
+            let outages = before.map(|it| it.outages.clone().after(&it.served, &served)).unwrap_or_default();
+            Arc::new(Latest { served, routes, resolved, outages })
         });
         cache.suspects.update(&self.leg, &latest);
         latest
@@ -463,7 +472,7 @@ impl Topic {
         let Some(cache) = self.cache.upgrade() else { return };
         let mut state = self.state.lock();
         let State { source: Some(source), resources, origin, .. } = &mut *state else { return };
-        let now = self.resolve(&cache, served, &mut source.backends);
+        let now = self.resolve(&cache, served, Some(&source.latest), &mut source.backends);
         let before = std::mem::replace(&mut source.latest, now.clone());
         if let (Served::Present(before), Served::Present(now)) = (&before.served, &now.served) {
             *origin = if Arc::ptr_eq(before, now) { None } else { cache.timings.origin(&self.leg.query.service) };

@@ -51,6 +51,15 @@ impl ClientClass {
         matches!(self, Self::GrpcCore | Self::GrpcJs | Self::GrpcGo | Self::GrpcJava)
     }
 
+    /// One class among those that get the same endpoints as this one.
+    pub(super) fn for_endpoints(self) -> Self {
+        match self {
+            Self::GrpcCore => Self::GrpcCore,
+            Self::GrpcJs | Self::GrpcGo | Self::GrpcJava => Self::GrpcGo,
+            Self::Envoy | Self::Portolan | Self::Unknown => Self::Unknown,
+        }
+    }
+
     /// Whether the client can send arbitrary HTTP requests, not only gRPC calls.
     #[must_use]
     pub fn sends_any_http(self) -> bool {

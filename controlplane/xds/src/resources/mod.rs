@@ -20,9 +20,11 @@ pub mod class;
 mod cluster;
 mod endpoints;
 pub mod gateway;
+pub(crate) mod groups;
 mod listener;
 mod matching;
 pub mod name;
+mod outages;
 mod outliers;
 #[cfg(test)]
 mod policy_tests;

@@ -21,7 +21,8 @@ pub(super) fn serve(stable: &ServedService, own: &ServedService) -> ServedServic
         let owner = if borrowed.contains(locality) { stable } else { own };
         Some((locality.clone(), owner.endpoints.get(locality)?.clone()))
     });
-    ServedService { port: own.port, endpoints: endpoints.collect(), plan, policy: own.policy.clone() }
+    let warming = stable.warming.clone().into_iter().chain(own.warming.clone()).collect();
+    ServedService { port: own.port, endpoints: endpoints.collect(), plan, policy: own.policy.clone(), warming }
 }
 
 /// Gives each cluster the share that it has in the `stable` plan. Also returns the localities in which the stable backend

@@ -143,5 +143,5 @@ fn serve(
         Some(before) if *before.policy == *policy => before.policy.clone(),
         _ => Arc::new(policy.clone()),
     };
-    ServedService { port: key.port, plan, endpoints, policy }
+    ServedService { port: key.port, plan, endpoints, policy, warming: assembled.warming.clone() }
 }

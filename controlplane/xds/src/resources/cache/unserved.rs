@@ -105,7 +105,7 @@ fn of_service(served: &Served) -> Option<Cause> {
 }
 
 /// The causes for a client that follows the routes. The service itself counts only if a rule leads to it.
-fn of_routes(query: &Query, Latest { served, routes, resolved }: &Latest, static_clusters: bool) -> Vec<Cause> {
+fn of_routes(query: &Query, Latest { served, routes, resolved, .. }: &Latest, static_clusters: bool) -> Vec<Cause> {
     let rules = match (served, routes) {
         (Served::Present(_), Routes::NotYet) => return Vec::new(),
         (Served::Present(service), Routes::These(routes)) => routes.of(service.port, query.scope),
