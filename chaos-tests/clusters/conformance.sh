@@ -23,7 +23,7 @@ spec:
 END
   west -n "$check" wait --for condition=Ready "pod/$3" --timeout 1m || return
   west -n "$1" patch gateway "$2" --subresource status --type merge --patch \
-    "{status: {addresses: [{value: $(west -n "$check" get pod "$3" -o 'jsonpath={.status.podIP}')}]}}"
+    "status: {addresses: [{value: $(west -n "$check" get pod "$3" -o 'jsonpath={.status.podIP}')}]}"
 }
 
 # Reads events of Gateways, and keeps one Envoy running for each. A test may delete its Gateway before that is ready.
@@ -38,8 +38,8 @@ provision() {
 }
 
 conformance() {
-  local report="$REPORT/$check" watch status=0
-  mkdir -p "$report"
+  local out="$REPORT/$check" watch status=0
+  mkdir -p "$out"
   install -D -m 644 -t "$WORK/envoys" certs/{ca,client,client-key}.pem
   west apply --server-side --filename "$CONFORMANCE/module/config/crd/standard"
   upgrade west --reuse-values --set source.watchGateways=true
@@ -59,11 +59,11 @@ END
     -o 'jsonpath={.type} {.object.metadata.namespace} {.object.metadata.name} {.object.metadata.uid}{"\n"}' > >(provision) &
   watch=$!
   KUBECONFIG="$WORK/west.kubeconfig" on west-api "$CONFORMANCE/suite" -test.v -test.timeout 8m --gateway-class portolan \
-    --conformance-profiles GATEWAY-HTTP,GATEWAY-GRPC --report-output "$report/conformance.yaml" \
+    --conformance-profiles GATEWAY-HTTP,GATEWAY-GRPC --report-output "$out/conformance.yaml" \
     --organization portolan --project portolan --url https://portolan.dev --contact none \
-    --version "$(portolan --version | cut -d ' ' -f 2)" >"$report/suite.log" 2>&1 || status=$?
+    --version "$(portolan --version | cut -d ' ' -f 2)" >"$out/suite.log" 2>&1 || status=$?
   kill "$watch"
-  [ "$status" -eq 0 ] || { grep -e '--- FAIL' "$report/suite.log"; return 1; }
-  [ "$(grep -c 'result: success' "$report/conformance.yaml")" -eq 2 ]
-  announce verified core "$(awk '$1 == "Passed:" { n = $2 } $1 == "name:" { printf "%s: %s passed; ", $2, n }' "$report/conformance.yaml")none failed"
+  [ "$status" -eq 0 ] || { grep -e '--- FAIL' "$out/suite.log"; return 1; }
+  [ "$(grep -c 'result: success' "$out/conformance.yaml")" -eq 2 ]
+  announce verified core "$(awk '$1 == "Passed:" { n = $2 } $1 == "name:" { printf "%s: %s passed; ", $2, n }' "$out/conformance.yaml")none failed"
 }

@@ -96,7 +96,7 @@ networks() {
   read -r crossing plain inside < <(capture)
   ((crossing > 1000 && plain == 0 && inside > 1000))
   announce verified encrypted "$plain of $crossing packets between the networks have plain text, and $inside inside west do"
-  on east-1-b curl --silent --show-error --max-time 5 --http2-prior-knowledge --dump-header proxied --header "host: echo.$check" \
+  on east-1-b curl --silent --show-error --max-time 5 --http2-prior-knowledge --dump-header "$PWD/proxied" --header "host: echo.$check" \
     --header 'content-type: application/grpc' --data '' "$(east -n portolan get service portolan-proxy -o 'jsonpath={.spec.clusterIP}'):3128/none"
   grep 'grpc-status: 12' proxied
   announce verified proxy "a backend in west answers a request to east's forward proxy"
