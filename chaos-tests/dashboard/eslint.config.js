@@ -13,6 +13,7 @@ export default [
     languageOptions: { globals: globals.browser },
     rules: { 'no-restricted-properties': ['error', ...MARKUP.map((property) => ({ property, message: 'Use h() of dom.js.' }))] },
   },
+  { files: ['client/**'], languageOptions: { sourceType: 'commonjs', globals: globals.node } },
   // The tests pass functions to the browser.
   { files: ['chaos-tests/**'], languageOptions: { globals: { ...globals.node, ...globals.browser } } },
 ];
