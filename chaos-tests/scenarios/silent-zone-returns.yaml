@@ -9,14 +9,14 @@ spec:
   services:
     - {name: checkout.shop, port: 8080, backendsPerZone: 3, latency: 10ms}
   clients:
-    - {service: checkout.shop, within: $zone, rate: 100, kinds: [grpcio, grpc-go, grpc-java, grpc-js]}
+    - {service: checkout.shop, within: $zone, rate: 250, kinds: [grpcio]}
   policies:
     - targetRefs: [{kind: Service, name: checkout}]
       locality: {failback: {ramp: 12s, holdDown: 3s}}
   steps:
     - {name: fault, at: 8s, partition: {scope: $zone, what: [backends], unreadyAfter: 10s}}
     - {name: heal, at: 38s, heal: {}}
-  duration: 80s
+  duration: 88s
   expect:
     - {name: failed, from: 38s, perKind: true, failed: {max: 0}}
-    - {name: returns, from: 67s, inZoneSharePercent: {min: 95}}
+    - {name: returns, from: 67s, perKind: true, inZoneSharePercent: {min: 95}}

@@ -184,7 +184,11 @@ impl Feed {
             kind,
             identity,
             client: ClientId::of(node),
-            is_gateway: [GATEWAY, ADDRESS_KEY].iter().any(|key| metadata(node, key).is_some()),
+            is_gateway: node
+                .metadata
+                .iter()
+                .flat_map(|it| it.fields.keys())
+                .any(|key| key == GATEWAY || key == ADDRESS_KEY),
             is_network_gateway: metadata(node, ADDRESS_KEY).is_some(),
             version: 0,
             subscriptions: BTreeMap::new(),

@@ -142,6 +142,8 @@ struct Latest {
     /// The backends of each route that applies.
     resolved: Vec<Vec<Part>>,
     outages: Outages,
+    /// The last assignment that was built and suits every class, with its name.
+    common: Mutex<Option<(Arc<str>, Lookup)>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -413,7 +415,18 @@ impl Shared {
         }
     }
 
-    fn build(&self, key: &Key, parsed: &Target, Latest { served, routes, resolved, outages }: &Latest) -> Lookup {
+    fn build(&self, key: &Key, parsed: &Target, latest: &Latest) -> Lookup {
+        let is_renamed = key.class == ClientClass::GrpcCore && !latest.outages.is_empty();
+        let has_groups = || matches!(&latest.served, Served::Present(service) if super::groups::exist(service));
+        if key.kind != Kind::Eds || parsed.host.is_some() || is_renamed || has_groups() {
+            return self.encode(key, parsed, latest);
+        }
+        let mut common = latest.common.lock();
+        common.take_if(|(name, _)| *name != key.name);
+        common.get_or_insert_with(|| (key.name.clone(), self.encode(key, parsed, latest))).1.clone()
+    }
+
+    fn encode(&self, key: &Key, parsed: &Target, Latest { served, routes, resolved, outages, .. }: &Latest) -> Lookup {
         let one = self.only_pod(parsed, served);
         // The routes of a service do not apply to calls to one of its endpoints.
         let (served, routes) = one.as_ref().map_or((served, routes), |one| (one, &Routes::None));
@@ -461,7 +474,7 @@ impl Topic {
                 _ => Vec::new(),
             };
             let outages = before.map(|it| it.outages.clone().after(&it.served, &served)).unwrap_or_default();
-            Arc::new(Latest { served, routes, resolved, outages })
+            Arc::new(Latest { served, routes, resolved, outages, common: Mutex::default() })
         });
         cache.suspects.update(&self.leg, &latest);
         latest

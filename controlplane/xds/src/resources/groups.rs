@@ -26,6 +26,11 @@ pub(crate) fn is_warming(region: &str) -> bool {
     region.contains(WARMING)
 }
 
+/// Whether any locality of `service` may be split.
+pub(super) fn exist(service: &ServedService) -> bool {
+    !service.warming.is_empty() || service.endpoints.values().flat_map(|it| it.iter()).any(|it| it.weight.get() > 1)
+}
+
 /// The groups of one locality's `endpoints`. The first has no suffix, and is listed even if it is empty: clients recognize
 /// a priority by its localities, and rebuild one in which they recognize none.
 pub(super) fn split<'a>(endpoints: Vec<&'a Endpoint>, service: &ServedService, class: ClientClass) -> Vec<Group<'a>> {

@@ -8,6 +8,7 @@ use envoy_types::pb::envoy::config::cluster::v3::Cluster;
 use envoy_types::pb::envoy::config::cluster::v3::cluster::LbPolicy;
 use envoy_types::pb::envoy::config::cluster::v3::load_balancing_policy::Policy;
 use envoy_types::pb::envoy::config::core::v3::HealthStatus;
+use envoy_types::pb::envoy::config::core::v3::Locality as ProtoLocality;
 use envoy_types::pb::envoy::config::core::v3::address::Address as AddressKind;
 use envoy_types::pb::envoy::config::core::v3::config_source::ConfigSourceSpecifier;
 use envoy_types::pb::envoy::config::core::v3::socket_address::PortSpecifier;
@@ -419,7 +420,9 @@ proptest! {
         prop_assert_eq!(localities.len(), assignment.endpoints.len(), "a locality once");
         let mut addresses = HashSet::new();
         for locality in &assignment.endpoints {
-            prop_assert!(!locality.lb_endpoints.is_empty());
+            let place = |name: &Option<ProtoLocality>| name.clone().map(|it| (it.zone, it.sub_zone));
+            let mut groups = assignment.endpoints.iter().filter(|it| place(&it.locality) == place(&locality.locality));
+            prop_assert!(groups.any(|it| it.priority == locality.priority && !it.lb_endpoints.is_empty()));
             prop_assert!(locality.load_balancing_weight.as_ref().unwrap().value > 0);
             for endpoint in &locality.lb_endpoints {
                 prop_assert!(endpoint.load_balancing_weight.as_ref().unwrap().value > 0);

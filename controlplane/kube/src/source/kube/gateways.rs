@@ -451,7 +451,7 @@ mod tests {
         };
         take(&mut state, listed(Update::Service, vec![service(json!([{"name": "tls", "port": 443}]))]));
         take(&mut state, without(&OF_SERVICES));
-        take(&mut state, without(&OF_GATEWAYS[..6]));
+        take(&mut state, without(&OF_GATEWAYS[..7]));
         take(&mut state, listed(|it| Update::Gateways(Seen::Gateway(it)), vec![edge(80)]));
         let labeled = |name: &str, tier: &str| {
             let projected = namespace(read(json!({"metadata": {"labels": {"tier": tier}}})));
