@@ -461,7 +461,7 @@ async fn selector_and_backend_tls(lab: Lab) -> anyhow::Result<()> {
 
     let policies = Api::namespaced_with(admin, "shop", &resource("BackendTLSPolicy", "backendtlspolicies"));
     let policy = json!({"targetRefs": [{"group": "", "kind": "Service", "name": "a"}],
-        "validation": {"hostname": "a.test", "wellKnownCACertificates": "System"}});
+        "validation": {"hostname": "a.test", "caCertificateRefs": [{"group": "", "kind": "ConfigMap", "name": "ca"}]}});
     objects.put(&policies, "BackendTLSPolicy", "tls", policy).await?;
     objects.until_status(&objects.routes, "web", of_route, &[accepted, "False UnsupportedProtocol observed 1"]).await?;
     calls_backend(false).await?;
@@ -469,5 +469,10 @@ async fn selector_and_backend_tls(lab: Lab) -> anyhow::Result<()> {
     for line in ["BackendTLSPolicy shop/tls requires TLS", "a.shop: `internalTrafficPolicy: Local` does not apply"] {
         ensure!(status.contains(line), "status does not contain `{line}`:\n{status}");
     }
-    Ok(())
+    let [certs, topology] = ["backend", "topology.yaml"].map(|name| lab.folder.join(name).display().to_string());
+    lab.portolan(&["certs", "dev", &certs, "--topology", &topology]).await?.done()?;
+    let bundle = format!("--from-file=ca.crt={certs}/ca.pem");
+    lab.kubectl(&kubeconfig, &["-n", "shop", "create", "configmap", "ca", &bundle]).await?.done()?;
+    objects.until_status(&objects.routes, "web", of_route, &[accepted, resolved]).await?;
+    calls_backend(true).await
 }
