@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use serde_json::Value;
 
-use crate::history::{Drain, Event, Locality, Name, PORTS, PodState, Scope, Stop};
+use crate::history::{Drain, Event, Locality, PORTS, PodState, Scope, Stop};
 use crate::oracle::rules::{Rules, list};
 use crate::oracle::{Invariant, REACTION, Violation};
 use crate::run::Run;
@@ -61,7 +61,7 @@ impl Run {
 
     /// The clients of federated names, which are the ones that `explain` describes.
     fn federated_clients(&self) -> Vec<Rc<Client>> {
-        self.system.clients.values().filter(|client| client.call.name != Name::ClusterLocal).cloned().collect()
+        self.system.clients.values().filter(|client| client.call.name.is_federated()).cloned().collect()
     }
 
     fn explain(&mut self, client: &Client) -> Result<Option<Value>, Violation> {
@@ -132,7 +132,7 @@ impl Run {
             // Of several ports, names and routes, `what-if` shows only the worst.
             let call = &client.call;
             let mut others = self.system.clients.values().filter(|it| it.call.service == call.service);
-            let is_plain = others.all(|it| it.call.port == call.port && it.call.name != Name::ClusterLocal);
+            let is_plain = others.all(|it| it.call.port == call.port && it.call.name.is_federated());
             if !is_plain || self.system.world.lock().routes.contains_key(&call.service) || self.has_capacity(&client) {
                 continue;
             }

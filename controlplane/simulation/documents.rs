@@ -38,15 +38,17 @@ pub fn manifests(world: &World, cluster: usize) -> String {
     for (_, service) in world.services.iter().filter(|(at, _)| *at == cluster) {
         let (name, namespace) = split(service);
         let pods = world.listed(service).filter(|(_, pod)| pod.locality.cluster == cluster);
-        let endpoints = Vec::from_iter(pods.map(|(address, pod)| {
+        let endpoints = Vec::from_iter(pods.enumerate().map(|(number, (address, pod))| {
             let conditions = json!({"ready": pod.state.is_ready()});
-            json!({"addresses": [address], "zone": pod.locality.zone_name(), "conditions": conditions})
+            let (zone, hostname) = (pod.locality.zone_name(), format!("pod-{number}"));
+            json!({"addresses": [address], "zone": zone, "hostname": hostname, "conditions": conditions})
         }));
-        items.extend(service_objects(name, namespace, &endpoints));
+        let weight = world.weights.get(&(cluster, service.clone())).copied().unwrap_or(1);
+        items.extend(service_objects(name, namespace, weight, &endpoints));
         let Some(route) = world.route(cluster, service) else { continue };
         let stable = if route.primary { format!("{name}-primary") } else { name.to_owned() };
         if route.primary {
-            items.extend(service_objects(&stable, namespace, &endpoints));
+            items.extend(service_objects(&stable, namespace, weight, &endpoints));
         }
         items.extend(PORTS.map(|(port_name, port)| {
             let backends = json!([
@@ -67,11 +69,16 @@ pub fn manifests(world: &World, cluster: usize) -> String {
     json!({"apiVersion": "v1", "kind": "List", "items": items}).to_string()
 }
 
-fn service_objects(name: &str, namespace: &str, endpoints: &[Value]) -> [Value; 2] {
+fn service_objects(name: &str, namespace: &str, weight: u32, endpoints: &[Value]) -> [Value; 2] {
     let ports = |offset: u16| PORTS.map(|(name, number)| json!({"name": name, "port": number + offset}));
-    let metadata = json!({"name": name, "namespace": namespace, "labels": {"kubernetes.io/service-name": name}});
+    let (labels, annotations) =
+        (json!({"kubernetes.io/service-name": name}), json!({"portolan.dev/weight": weight.to_string()}));
+    let metadata = json!({"name": name, "namespace": namespace, "labels": labels, "annotations": annotations});
+    // Some Services have a first port that no pod has, as with a named `targetPort`.
+    let unused = name.starts_with("feed").then(|| json!({"name": "unused", "port": 79}));
+    let declared = Vec::from_iter(unused.into_iter().chain(ports(0)));
     [
-        json!({"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": {"ports": ports(0)}}),
+        json!({"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": {"ports": declared}}),
         json!({
             "apiVersion": "discovery.k8s.io/v1",
             "kind": "EndpointSlice",
@@ -110,6 +117,7 @@ pub fn policy(target: &Target, policy: &Policy, tag: u64) -> Value {
     let spec = without_nulls(json!({
         "targetRefs": [reference],
         "timeout": format!("{tag}ms"),
+        "loadBalancer": policy.warmup.map(|it| json!({"warmup": {"window": format!("{it}s")}})),
         "stayWithin": policy.stay_within,
         "capacity": policy.capacity.map(|rate| json!({"requestsPerSecond": rate})),
         "locality": (locality != json!({})).then_some(locality),

@@ -139,7 +139,15 @@ impl Draw {
             cluster: self.cluster(),
             zone: self.rng.random_range(0..ZONES.len()),
             service: self.service(),
-            name: self.one_of(&[Name::Short, Name::Namespaced, Name::Namespaced, Name::Clusterset, Name::ClusterLocal]),
+            name: self.one_of(&[
+                Name::Short,
+                Name::Namespaced,
+                Name::Namespaced,
+                Name::Clusterset,
+                Name::Clusterset,
+                Name::ClusterLocal,
+                Name::Pod,
+            ]),
             port: self.one_of(&[0, 0, 1]),
         };
         self.calls.push(call.clone());
@@ -152,6 +160,7 @@ impl Draw {
             0 => Event::Delete { service, cluster },
             1 | 2 => Event::Rollout { service, cluster },
             3 | 4 => Event::Surge { service, cluster, pods: self.one_of(&[1, 6]) },
+            5 => Event::Weight { service, cluster, weight: self.one_of(&[1, 3, 9]) },
             _ => Event::Scale { service, cluster, pods: self.rng.random_range(0..=4) },
         }]
     }
@@ -199,6 +208,7 @@ impl Draw {
             allowed_regions: it.maybe(0.3, regions).unwrap_or_default(),
             preference: it.maybe(0.2, |it| it.one_of(&["Region", "None"]).to_owned()),
             capacity: it.maybe(0.2, |it| it.one_of(&[30, 100, 1000])),
+            warmup: it.maybe(0.3, |it| it.one_of(&[4, 10])),
             quick_failback: it.quick_failback,
         };
         vec![Event::Policy { at: self.cluster(), target, policy: self.maybe(0.85, policy) }]

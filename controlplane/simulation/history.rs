@@ -63,6 +63,12 @@ pub enum Event {
         service: String,
         cluster: usize,
     },
+    /// Sets the weight of all pods of a Service.
+    Weight {
+        service: String,
+        cluster: usize,
+        weight: u32,
+    },
     /// Sets the state of the pods in a scope: of one service, or of all.
     Pods {
         service: Option<String>,
@@ -210,6 +216,14 @@ pub enum Name {
     Namespaced,
     Clusterset,
     ClusterLocal,
+    /// The hostname of the oldest pod in the client's cluster.
+    Pod,
+}
+
+impl Name {
+    pub fn is_federated(self) -> bool {
+        !matches!(self, Self::ClusterLocal | Self::Pod)
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -230,6 +244,9 @@ pub struct Policy {
     pub preference: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub capacity: Option<u32>,
+    /// The window of warm-up, in seconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warmup: Option<u32>,
     pub quick_failback: bool,
 }
 
@@ -314,6 +331,7 @@ impl Call {
             Name::Short => format!("{}:{port}", split(service).0),
             Name::Namespaced => format!("{service}:{port}"),
             Name::Clusterset => format!("{service}.svc.clusterset.local:{port}"),
+            Name::Pod => format!("pod-0.{service}:{port}"),
             Name::ClusterLocal => format!("{service}.svc.cluster.local:{port}"),
         }
     }
@@ -336,6 +354,7 @@ impl fmt::Display for Event {
             Self::Scale { service, cluster, pods } => write!(f, "c{cluster} scales {service} to {pods} per zone"),
             Self::Rollout { service, cluster } => write!(f, "c{cluster} replaces the pods of {service}"),
             Self::Surge { service, cluster, pods } => write!(f, "c{cluster} starts {pods} more of {service} per zone"),
+            Self::Weight { service, cluster, weight } => write!(f, "c{cluster} gives {service} the weight {weight}"),
             Self::Delete { service, cluster } => write!(f, "c{cluster} deletes {service}"),
             Self::Pods { service, scope, state } => write!(f, "pods of {} in {scope} turn {state:?}", all(service)),
             Self::Export { namespace, cluster, exported: true } => write!(f, "c{cluster} exports {namespace}"),

@@ -106,15 +106,9 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    let histories =
-        Mutex::new(saved.into_iter().chain(arguments.seeds.clone().unwrap_or_default().map(generate::history)));
-    let (totals, next) = (Mutex::new(Totals::default()), || histories.lock().next());
-    let jobs = arguments.jobs.or(std::thread::available_parallelism().ok()).map_or(1, NonZeroUsize::get);
-    std::thread::scope(|scope| {
-        for _ in 0..jobs {
-            scope.spawn(|| std::iter::from_fn(next).for_each(|history| explore(history, &arguments, &totals)));
-        }
-    });
+    let histories = saved.into_iter().chain(arguments.seeds.clone().unwrap_or_default().map(generate::history));
+    let totals = Mutex::new(Totals::default());
+    in_parallel(histories, arguments.jobs, |history| explore(history, &arguments, &totals));
     let Totals { histories, seconds, invariants } = totals.into_inner();
     println!(
         "histories: {histories}; simulated seconds: {seconds}\n{:<14}{:>10}{:>10}",
@@ -124,6 +118,19 @@ fn main() -> ExitCode {
         println!("{:<14}{exercised:>10}{violated:>10}", format!("{invariant:?}"));
     }
     if invariants.values().all(|(_, violated)| *violated == 0) { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+fn in_parallel(
+    histories: impl Iterator<Item = History> + Send,
+    jobs: Option<NonZeroUsize>,
+    run: impl Fn(History) + Sync,
+) {
+    let histories = Mutex::new(histories);
+    std::thread::scope(|scope| {
+        for _ in 0..jobs.or(std::thread::available_parallelism().ok()).map_or(1, NonZeroUsize::get) {
+            scope.spawn(|| std::iter::from_fn(|| histories.lock().next()).for_each(&run));
+        }
+    });
 }
 
 fn explore(history: History, arguments: &Arguments, totals: &Mutex<Totals>) {
@@ -136,7 +143,7 @@ fn explore(history: History, arguments: &Arguments, totals: &Mutex<Totals>) {
         outcome.violation.iter().for_each(|violation| totals.invariants.entry(violation.invariant).or_default().1 += 1);
     }
     match outcome.violation {
-        None => println!("seed {}: ok, {} s", history.seed, outcome.seconds),
+        None => println!("seed {}: ok, {} s, exercised {:?}", history.seed, outcome.seconds, outcome.exercised),
         Some(violation) => report(history, violation, arguments),
     }
 }

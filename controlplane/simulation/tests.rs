@@ -2,27 +2,25 @@ use std::path::Path;
 
 use crate::history::{Event, History};
 use crate::run::run;
-use crate::{generate, parse, read, shrink, to_yaml};
+use crate::{generate, in_parallel, parse, read, shrink, to_yaml};
 
-fn holds(name: &str, history: &History) {
-    if let Some(violation) = run(history).violation {
-        panic!("{name}: {violation}\n{history}");
-    }
-}
-
+/// Runs the histories on all cores.
 #[test]
-fn saved_histories_hold() {
+fn saved_and_random_histories_hold() {
     let files = std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("simulation/regressions")).unwrap();
-    let files = Vec::from_iter(files.map(|entry| entry.unwrap().path()));
-    assert!(!files.is_empty());
-    files.iter().for_each(|file| holds(&file.display().to_string(), &read(file).unwrap()));
+    let saved = Vec::from_iter(files.map(|entry| read(&entry.unwrap().path()).unwrap()));
+    assert!(!saved.is_empty());
+    let random = (0..).map(generate::history).filter(is_small).take(2);
+    in_parallel(random.chain(saved), None, |history| {
+        if let Some(violation) = run(&history).violation {
+            panic!("seed {}: {violation}\n{history}", history.seed);
+        }
+    });
 }
 
-#[test]
-fn random_histories_hold() {
-    for seed in 1..3 {
-        holds(&format!("seed {seed}"), &generate::history(seed));
-    }
+/// Whether it takes only seconds in a debug build.
+fn is_small(history: &History) -> bool {
+    history.clusters.iter().map(|it| it.replicas).sum::<usize>() <= 3 && history.steps.len() <= 30
 }
 
 #[test]

@@ -24,6 +24,7 @@ pub fn validate(history: &History) -> Result<(), String> {
             Event::Scale { cluster: at, .. }
             | Event::Rollout { cluster: at, .. }
             | Event::Surge { cluster: at, .. }
+            | Event::Weight { cluster: at, .. }
             | Event::Delete { cluster: at, .. }
             | Event::Export { cluster: at, .. }
             | Event::Restart { cluster: at, .. }

@@ -25,6 +25,7 @@ pub struct World {
     /// The Services of each cluster.
     pub services: BTreeSet<(usize, String)>,
     pub pods: BTreeMap<IpAddr, Pod>,
+    pub weights: BTreeMap<(usize, String), u32>,
     pub unexported: BTreeSet<(usize, String)>,
     pub routes: BTreeMap<String, Route>,
     /// The version of each cluster's topology.
@@ -120,6 +121,7 @@ impl World {
                 0 => {}
                 present => self.scale(&service, cluster, present + pods, PodState::Starting),
             },
+            Event::Weight { service, cluster, weight } => _ = self.weights.insert((cluster, service), weight),
             Event::Delete { service, cluster } => {
                 self.scale(&service, cluster, 0, PodState::Healthy);
                 self.services.remove(&(cluster, service));

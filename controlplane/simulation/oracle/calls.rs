@@ -2,7 +2,7 @@
 
 use super::rules::Rules;
 use super::{Invariant, Report};
-use crate::history::{Locality, PodState, canary_of, split};
+use crate::history::{Locality, Name, PodState, canary_of, split};
 use crate::system::System;
 use crate::system::balancer::{Flow, flows};
 use crate::system::client::Client;
@@ -88,7 +88,26 @@ impl Caller<'_> {
             && (is_near || failing.iter().all(|flow| !flow.arrives))
     }
 
+    /// Calls to a Pod's name go to that pod alone, and succeed while it works.
+    fn check_pod_name(&self, report: &mut Report) {
+        let call = &self.client.call;
+        let named = self.world.listed(&call.service).find(|(_, pod)| pod.locality.cluster == call.cluster);
+        let works = named.is_some_and(|(_, pod)| pod.state == PodState::Healthy && self.rules.allows(pod.locality));
+        let strays = self.destinations().flat_map(|group| &group.healthy).any(|it| named.is_none_or(|pod| it != pod.0));
+        if strays || (works && self.success() < 1.0 - TOLERANCE) {
+            report.once_settled(
+                Invariant::CallsSucceed,
+                self.subject(),
+                90,
+                format!("it dials {named:?}; {}", self.describe()),
+            );
+        }
+    }
+
     pub fn check_success(&self, report: &mut Report) {
+        if self.client.call.name == Name::Pod {
+            return self.check_pod_name(report);
+        }
         let pods = Vec::from_iter(self.world.started(&self.client.call.service));
         let is_sound = |to: &Locality| {
             let mut there = pods.iter().filter(|pod| pod.locality == *to).peekable();
@@ -155,7 +174,8 @@ impl Caller<'_> {
         let has_pods = |service: &str| self.world.started(service).any(|pod| pod.locality == own);
         let route = self.world.route(call.cluster, &call.service);
         let prefers_zone = self.rules.field("locality")["preference"].as_str().is_none_or(|it| it == "Zone");
-        let belongs = has_pods(&call.service)
+        let belongs = call.name != Name::Pod
+            && has_pods(&call.service)
             && route.is_none_or(|it| {
                 self.rules.allows_backend(own) && (it.canary_percent == 0 || has_pods(&canary_of(&call.service)))
             })

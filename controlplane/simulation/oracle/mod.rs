@@ -15,7 +15,7 @@ use serde_json::Value;
 use self::calls::Caller;
 use self::ledger::Ledger;
 use self::rules::{Rules, covers, list};
-use crate::history::Event;
+use crate::history::{Event, Name};
 use crate::system::System;
 use crate::system::replica::{Replica, Shown};
 
@@ -190,7 +190,8 @@ fn check_outages(callers: &[&(Caller<'_>, &Rc<Shown>)], report: &mut Report) {
         let call = &caller.client.call;
         let is_alike =
             |other: &Caller<'_>| other.client.call.cluster == call.cluster && other.client.call.service == call.service;
-        if callers.iter().any(|(other, _)| is_alike(other) && other.success() > 0.0) {
+        // One Pod is not a service.
+        if call.name == Name::Pod || callers.iter().any(|(other, _)| is_alike(other) && other.success() > 0.0) {
             continue;
         }
         report.exercise(Invariant::Outages, caller.world.now > REACTION);

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::history::{Call, Locality, Name, PORTS, split};
+use crate::history::{Call, Locality, PORTS, split};
 use crate::system::replica::Shown;
 use crate::world::World;
 
@@ -54,7 +54,7 @@ impl<'a> Rules<'a> {
             Some(_) => World::boundary(self.topology, to.region) == World::boundary(self.topology, self.client.region),
             None => true,
         };
-        (self.call.name != Name::ClusterLocal || to.cluster == self.client.cluster)
+        (self.call.name.is_federated() || to.cluster == self.client.cluster)
             && self.levels.iter().all(is_within)
             && names_region(self.field("locality"), to)
     }

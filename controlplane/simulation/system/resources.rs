@@ -146,7 +146,7 @@ fn groups(assignment: ClusterLoadAssignment) -> (String, Vec<Group>) {
     let addresses = Vec::from_iter(assignment.endpoints.iter().flat_map(|group| &group.lb_endpoints).map(address));
     let priorities = BTreeSet::from_iter(groups.iter().map(|group| group.priority));
     let is_valid = BTreeSet::from_iter(&addresses).len() == addresses.len()
-        && BTreeSet::from_iter(groups.iter().map(|group| group.locality)).len() == groups.len()
+        && BTreeSet::from_iter(groups.iter().map(|group| (group.locality, &group.name.region))).len() == groups.len()
         && (0..).zip(priorities).all(|(index, priority)| index == priority);
     assert!(is_valid, "{} repeats an address or a locality, or skips a priority: {groups:?}", assignment.cluster_name);
     (assignment.cluster_name, groups)
