@@ -48,6 +48,7 @@ const MORE: &[Builtin] = builtin![
     "failover-unreachable",
     "failover-partitioned",
     "failover-silent",
+    "failover-returns",
     "silent-zone-returns",
     "gateway-silent",
     "zone-behind-gateway",

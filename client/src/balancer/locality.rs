@@ -41,7 +41,7 @@ pub(super) struct Past {
     /// Median endpoint latency since recovery, in seconds: a moving average over about four evaluations.
     since_back: Option<f32>,
     /// The locality's fraction of priority 0 by assigned weight, 0 to 1. `usual_part` is its last value at full share.
-    pub(super) part: f64,
+    part: f64,
     usual_part: f64,
     pub(super) newcomers: Newcomers,
 }
@@ -54,11 +54,25 @@ const SLOW: f32 = 2.0;
 const SLOWEST: f32 = 4.0;
 
 impl Past {
+    /// Takes the locality's fraction of priority 0 from a new assignment.
+    ///
+    /// A control plane that took the whole share away and now returns some of it has had its own hold-down, and runs its own
+    /// ramp. The client's would start later, and add to them.
+    pub(super) fn assign(&mut self, part: f64) {
+        if self.part == 0.0 && 0.0 < part && part < self.usual_part && self.presence != Presence::Whole {
+            self.presence = Presence::New;
+        }
+        self.part = part;
+    }
+
     /// Records the median endpoint latency, in seconds, over an interval of `passed`. `None` means no responses.
     pub(super) fn saw(&mut self, typical: Option<f32>, now: Instant, passed: Duration, failback: Failback) {
         match (self.presence, self.usual) {
             (Presence::Whole, usual) => {
-                (self.usual, self.usual_part, self.since_back) = (follow(usual, typical, 10.0), self.part, None);
+                (self.usual, self.since_back) = (follow(usual, typical, 10.0), None);
+                if self.part > 0.0 {
+                    self.usual_part = self.part;
+                }
             }
             (Presence::Returning { .. }, Some(usual)) => {
                 let since = self.since_back.unwrap_or(usual * SLOWEST);

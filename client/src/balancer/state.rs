@@ -169,7 +169,7 @@ impl<T: Default> State<T> {
                 let cluster = Arc::clone(assignment.cluster_of(priority));
                 let key = (cluster, name.clone());
                 let mut past = past.get(&key).copied().unwrap_or_default();
-                past.part = if priority == 0 { f64::from(group.weight) / weights } else { 0.0 };
+                past.assign(if priority == 0 { f64::from(group.weight) / weights } else { 0.0 });
                 let mut locality =
                     LocalityState::new(key.0, key.1, priority, (group.weight, group.endpoints.len()), past);
                 let reported = assignment.reported(priority);

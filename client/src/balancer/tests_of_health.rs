@@ -436,6 +436,23 @@ async fn of_the_control_plane_s_ramp_and_the_client_s_own_the_slower_holds() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_failback_that_the_control_plane_paces_gets_no_second_hold_down() {
+    // A control plane that returns the whole share at once has no ramp of its own.
+    for (planned, expected) in [(10, 0.1), (70, 0.0)] {
+        let balancer = ready(&[&[("a", 70, &[(1, 1, OK)]), ("b", 30, &[(2, 1, OK)])]]);
+        idle(&balancer, 2).await;
+        balancer
+            .assign(Arc::new(assignment(&[&[("b", 1, &[(2, 1, OK)])], &[("a", 1, &[(1, 1, OK)])]])), Instant::now());
+        idle(&balancer, 15).await;
+        restart(&balancer, 1);
+        let plan = assignment(&[&[("a", planned, &[(1, 1, OK)]), ("b", 100 - planned, &[(2, 1, OK)])]]);
+        balancer.assign(Arc::new(plan), Instant::now());
+        let share = balancer.explain(Instant::now())[0].share;
+        assert!((share - expected).abs() < 1e-9, "{planned}% are planned: {share}");
+    }
+}
+
 /// The caller's zone, its other zone and two other regions. The tens digit of a port is its locality.
 const REGIONS: Shape<'_> = &[
     &[("a1", 1, &[(11, 1, OK), (12, 1, OK), (13, 1, OK)])],
