@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::super::bootstrap::{Security, grpc};
 use super::super::{format, output};
+use super::env_from::{self, BOOTSTRAPS};
 
 const VOLUME: &str = "portolan-xds";
 const DIRECTORY: &str = "/var/run/secrets/portolan.dev";
@@ -27,12 +28,20 @@ impl Injection {
     /// The manifests with every workload injected, and notes on what was skipped. Other documents keep their text.
     pub(super) fn apply(&self, text: &str) -> anyhow::Result<(String, Vec<String>)> {
         let (mut written, mut notes) = (Vec::new(), Vec::new());
+        let mut parsed = Vec::new();
         for (line, document) in documents(text) {
-            let objects = parse(&document).with_context(|| format!("the document that starts at line {line}"))?;
+            parsed.push((
+                parse(&document).with_context(|| format!("the document that starts at line {line}"))?,
+                document,
+            ));
+        }
+        let all = parsed.iter().flat_map(|(objects, _)| objects);
+        let all = Vec::from_iter(all.flat_map(|it| it["items"].as_array().into_iter().flatten().chain([it])));
+        for (objects, document) in &parsed {
             let mut injected = objects.clone();
-            injected.iter_mut().for_each(|object| self.object(object, &mut notes));
-            if injected == objects {
-                written.push(document);
+            injected.iter_mut().for_each(|object| self.object(object, &all, &mut notes));
+            if injected == *objects {
+                written.push(document.clone());
             } else {
                 written.extend(injected.iter().map(format::to_yaml).collect::<Result<Vec<_>, _>>()?);
             }
@@ -44,28 +53,37 @@ impl Injection {
         Ok((written.join("---\n"), notes))
     }
 
-    fn object(&self, object: &mut Value, notes: &mut Vec<String>) {
+    fn object(&self, object: &mut Value, all: &[&Value], notes: &mut Vec<String>) {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let (kind, name) = (text(&object["kind"]), text(&object["metadata"]["name"]));
         if kind.ends_with("List") {
-            return each(object, "items").for_each(|item| self.object(item, notes));
+            return each(object, "items").for_each(|item| self.object(item, all, notes));
         }
         let has_pod = |at: &&str| object.pointer(&format!("{at}/spec/containers")).is_some_and(Value::is_array);
         let at = TEMPLATES.into_iter().filter(|at| at.is_empty() == (kind == "Pod")).find(has_pod);
+        let namespace = object["metadata"]["namespace"].clone();
         if let Some(pod) = at.and_then(|at| object.pointer_mut(at)) {
-            self.pod(pod, &mut |note| notes.push(format!("{kind} {name}: {note}")));
+            self.pod(pod, &namespace, all, &mut |note| notes.push(format!("{kind} {name}: {note}")));
         }
     }
 
-    fn pod(&self, pod: &mut Value, note: &mut impl FnMut(String)) {
+    fn pod(&self, pod: &mut Value, namespace: &Value, all: &[&Value], note: &mut impl FnMut(String)) {
         if pod["metadata"]["labels"]["portolan.dev/inject"] == "false" {
             return note("skipped: it has the label portolan.dev/inject=false".to_owned());
         }
         let mut injected = false;
         for containers in ["containers", "initContainers"] {
             for container in each(&mut pod["spec"], containers).filter(|container| container.is_object()) {
-                match self.container(container) {
-                    Ok(()) => injected = true,
+                let inherited = env_from::sets_bootstrap(container, namespace, all);
+                match self.container(container, inherited == Ok(true)) {
+                    Ok(()) => {
+                        injected = true;
+                        if let Err(source) = inherited {
+                            note(format!(
+                                "{source} is not in the input; if it sets {BOOTSTRAP}, injection overrides that"
+                            ));
+                        }
+                    }
                     Err(why) => note(format!("skipped the container {}: {why}", container["name"])),
                 }
             }
@@ -80,9 +98,9 @@ impl Injection {
     }
 
     /// A container that was injected before gets the current bootstrap.
-    fn container(&self, container: &mut Value) -> Result<(), &'static str> {
+    fn container(&self, container: &mut Value, inherits_bootstrap: bool) -> Result<(), &'static str> {
         if !has(container, "volumeMounts", "name", VOLUME) {
-            if ["GRPC_XDS_BOOTSTRAP", BOOTSTRAP].into_iter().any(|name| has(container, "env", "name", name)) {
+            if inherits_bootstrap || BOOTSTRAPS.into_iter().any(|name| has(container, "env", "name", name)) {
                 return Err("it has its own bootstrap");
             }
             if has(container, "volumeMounts", "mountPath", DIRECTORY) {

@@ -1,5 +1,6 @@
 //! `portolan inject`: adds to manifests what the chart's admission policy adds to labeled Pods.
 
+mod env_from;
 mod manifests;
 #[cfg(test)]
 mod tests;

@@ -105,3 +105,18 @@ fn bad_files_are_refused_with_the_cause() {
     std::fs::write(&file, "\u{feff}-----BEGIN CERTIFICATE-----\r\nMAA=\r\n\r\n").unwrap();
     assert_eq!(certificates(&file).unwrap(), "-----BEGIN CERTIFICATE-----\nMAA=\n");
 }
+
+#[test]
+fn a_bootstrap_from_env_from_is_kept() {
+    let pod = "{kind: Pod, spec: {containers: [{name: app, envFrom: [{prefix: GRPC_, secretRef: {name: env}}]}]}}\n";
+    let with = |key: &str| format!("{pod}---\n{{kind: Secret, metadata: {{name: env}}, stringData: {{{key}: x}}}}\n");
+    for (text, is_injected, note) in [
+        (with("XDS_BOOTSTRAP_CONFIG"), false, "it has its own bootstrap"),
+        (with("VERBOSITY"), true, ""),
+        (pod.to_owned(), true, "Secret \"env\" is not in the input"),
+    ] {
+        let (written, notes) = inject("xds.test:1", &text);
+        assert_eq!(written != text, is_injected, "{text}");
+        assert!(notes.concat().contains(note) && notes.is_empty() == note.is_empty(), "{notes:?}");
+    }
+}
