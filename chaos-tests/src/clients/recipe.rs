@@ -115,6 +115,13 @@ pub(crate) static GRPC_JAVA: Recipe = Recipe {
     ]],
 };
 
+#[cfg(feature = "suites")]
+pub(crate) static ARMERIA: Recipe = Recipe {
+    name: "armeria-1.35.0",
+    files: files!("armeria": "pom.xml", "src/main/java/dev/portolan/interop/Caller.java"),
+    ..GRPC_JAVA
+};
+
 /// grpcurl, which queries the status of the clients and is not itself under test.
 #[cfg(feature = "suites")]
 pub(crate) static GRPCURL: Recipe = Recipe {

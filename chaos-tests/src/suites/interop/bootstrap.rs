@@ -76,7 +76,12 @@ pub(super) async fn printed(
 }
 
 /// Like [`printed`], but reads the topology file, because the control plane may not be running yet.
-async fn for_client(federation: &Federation, kind: &str, to: &Connection, flags: &[&str]) -> anyhow::Result<Value> {
+pub(super) async fn for_client(
+    federation: &Federation,
+    kind: &str,
+    to: &Connection,
+    flags: &[&str],
+) -> anyhow::Result<Value> {
     let (topology, server) = (federation.paths.topology().display().to_string(), to.server.to_string());
     let source = ["--topology", &topology, "--server", &server];
     let flags = [&source[..], flags].concat();

@@ -17,6 +17,7 @@ use std::time::Duration;
 use super::federation::Federation;
 use super::outcome::Outcome;
 use super::player::Player;
+use super::subject::{Lack, Subject};
 use crate::runner::run::Interrupts;
 use crate::terminal::Terminal;
 
@@ -80,17 +81,31 @@ impl Play<'_> {
         self.obey_policies().await?;
         // Runs long after the last endpoint change, because flapping endpoints are held back for a while.
         self.lose_every_endpoint().await?;
-        self.show_status(grpcurl).await?;
+        self.except(Subject::is_armeria, async |play| play.show_status(grpcurl).await).await?;
         self.ask_for_endpoints_alone().await?;
         self.serve_gateways().await?;
         self.delete_the_services().await?;
-        self.follow_routes().await?;
-        self.fail_over_under_a_split().await?;
+        self.except(|it| it.lacks(Lack::Splits), Self::follow_routes).await?;
+        self.except(|it| it.lacks(Lack::Splits), Self::fail_over_under_a_split).await?;
         self.lose_the_control_plane().await?;
         // This step leaves clients calling another service. The next step restarts them.
         self.call_what_does_not_exist().await?;
-        self.refuse_and_recover().await?;
-        self.lose_the_region().await
+        self.except(Subject::is_armeria, Self::refuse_and_recover).await?;
+        self.except(|it| it.lacks(Lack::OwnFailover), Self::lose_the_region).await
+    }
+
+    /// Runs `case` without the subjects to which it does not apply. They keep calling meanwhile.
+    async fn except(
+        &mut self,
+        is_exempt: fn(&Subject) -> bool,
+        case: impl AsyncFnOnce(&mut Self) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        let order = Vec::from_iter(self.players.iter().map(|player| player.subject.slug()));
+        let exempt = Vec::from_iter(self.players.extract_if(.., |player| is_exempt(player.subject)));
+        let result = if self.players.is_empty() { Ok(()) } else { case(self).await };
+        self.players.extend(exempt);
+        self.players.sort_by_key(|player| order.iter().position(|slug| *slug == player.subject.slug()));
+        result
     }
 
     async fn end(mut self) -> Vec<Outcome> {

@@ -227,7 +227,11 @@ impl Player {
                 let target = connection.target(&service);
                 let role = Role::Caller { target: &target, rate: RATE, timeout_seconds: TIMEOUT.as_secs_f64() };
                 let (program, arguments) = program::command(language, &role, &self.folder, Some(&trusted));
-                (bootstrap::grpc(federation, &connection).await?, program, arguments)
+                let text = match self.subject.is_armeria() {
+                    true => bootstrap::for_client(federation, "armeria", &connection, &[]).await?,
+                    false => bootstrap::grpc(federation, &connection).await?,
+                };
+                (text, program, arguments)
             }
             Kind::Server(language) => {
                 let slug = self.subject.slug();

@@ -35,6 +35,14 @@ pub(super) enum Lack {
     ServedCluster,
     /// `least_request`. The client uses round robin instead.
     TwoChoices,
+    /// Load reports, and therefore path health and demand.
+    LoadReports,
+    /// Routes that split calls by weight.
+    Splits,
+    /// Leaving dead endpoints without a control plane.
+    OwnFailover,
+    /// Outlier detection and `maxRequests`.
+    Limits,
 }
 
 /// A client, or an xDS server.
@@ -115,6 +123,22 @@ pub(super) static ALL: &[Subject] = &[
         lacks: &[],
     },
     Subject {
+        client: "armeria",
+        version: "1.35.0",
+        kind: Kind::Caller(Language::Java),
+        recipe: &recipe::ARMERIA,
+        security: &[Tls, Plain],
+        lacks: &[
+            Lack::Authorities,
+            Lack::ServerMetrics,
+            Lack::TwoChoices,
+            Lack::LoadReports,
+            Lack::Splits,
+            Lack::OwnFailover,
+            Lack::Limits,
+        ],
+    },
+    Subject {
         client: "grpc-go-server",
         version: "1.85.0",
         kind: Kind::Server(Language::Go),
@@ -163,6 +187,10 @@ impl Subject {
         self.lacks.contains(&what)
     }
 
+    pub(super) fn is_armeria(&self) -> bool {
+        *self.recipe == recipe::ARMERIA
+    }
+
     pub(super) fn is_server(&self) -> bool {
         matches!(self.kind, Kind::Server(_))
     }
@@ -185,27 +213,28 @@ mod tests {
 
     /// The suite checks each client against its `Subject`, so this test ties the documented table to observed behavior.
     #[test]
-    fn the_documented_security_is_that_of_the_subjects() {
+    fn the_documented_features_are_those_of_the_subjects() {
         let page = include_str!("../../../../docs/clients.md");
-        let (_, table) = page.split_once("| client | mTLS | TLS | plain text |").expect("the table's head");
-        let mut documented = 0;
-        for row in table.lines().skip(2).take_while(|line| line.starts_with('|')) {
-            let cells: Vec<&str> = row.split('|').map(str::trim).collect();
-            let [_, who, cells @ .., _] = cells.as_slice() else { panic!("{row}") };
-            let works = Security::ALL.into_iter().zip(cells).filter(|(_, cell)| cell.starts_with("yes"));
-            let works: Vec<Security> = works.map(|(security, _)| security).collect();
-            let is_of_row = |subject: &&Subject| {
-                let name = match subject.client {
-                    "envoy" => "Envoy",
-                    "grpcio" => "gRPC C-core",
-                    other => other.trim_end_matches("-server"),
-                };
-                who.starts_with(&format!("{name} {}", subject.version))
-            };
-            let subjects: Vec<&Subject> = ALL.iter().filter(is_of_row).collect();
-            assert!(!subjects.is_empty() && subjects.iter().all(|subject| subject.security == works), "{row}");
-            documented += subjects.len();
+        let row = |name: &str| {
+            let line = page.lines().find_map(|line| line.strip_prefix(&format!("| {name} |"))).expect(name);
+            Vec::from_iter(line.split('|').map(str::trim))
+        };
+        for subject in ALL.iter().filter(|it| !it.lacks(Lack::ServedCluster)) {
+            let title = format!("{} {}", subject.client.trim_end_matches("-server"), subject.version);
+            let column = row("Feature").iter().position(|it| it.eq_ignore_ascii_case(&title)).expect(&title);
+            for (feature, has) in [
+                ("mTLS to the control plane", subject.security.contains(&Mtls)),
+                ("TLS to the control plane", subject.security.contains(&Tls)),
+                ("Load reports", !subject.lacks(Lack::LoadReports)),
+                ("ORCA metrics in them", !subject.lacks(Lack::ServerMetrics)),
+                ("Least request", !subject.lacks(Lack::TwoChoices)),
+                ("Outlier detection, `maxRequests`", !subject.lacks(Lack::Limits)),
+                ("Weighted routes", !subject.lacks(Lack::Splits)),
+                ("Failover without a control plane", !subject.lacks(Lack::OwnFailover)),
+                ("Authorities", !subject.lacks(Lack::Authorities) && !matches!(subject.kind, Kind::Envoy { .. })),
+            ] {
+                assert_eq!(row(feature)[column] == "yes", has, "{feature} of {title}");
+            }
         }
-        assert_eq!(documented, ALL.len(), "each subject has one row");
     }
 }

@@ -96,7 +96,7 @@ fn limit() -> Trial {
         check: "a policy's maxRequests limits concurrent calls",
         policy: format!("  timeout: 11s\n  connection: {{maxRequests: {MAX_REQUESTS}}}\n{NO_EJECTION}"),
         fault: Fault::Slow,
-        unless: &[Lack::ServedCluster],
+        unless: &[Lack::ServedCluster, Lack::Limits],
         // Check the current count, not the peak: gRPC lets calls that start together exceed the limit.
         holds: |it| it.open == MAX_REQUESTS && failed_with(&it.since, &["unavailable"]) >= MANY,
     }
@@ -108,7 +108,7 @@ fn ejection() -> Trial {
         check: "a policy's outlier detection ejects a failing backend",
         policy: format!("  timeout: 12s\n  outlierDetection: {detection}\n"),
         fault: Fault::Fails,
-        unless: &[Lack::ServedCluster],
+        unless: &[Lack::ServedCluster, Lack::Limits],
         holds: |it| it.hit.min(it.since.failures()) >= ERRORS && it.now.failures() == 0 && it.now.answers() >= MANY,
     }
 }

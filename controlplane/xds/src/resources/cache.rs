@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::task::Poll;
 
+use super::armeria;
 use super::outages::Outages;
 use parking_lot::Mutex;
 use portolan_core::catalog::call::{self, Leg, Part, RouteTable};
@@ -155,6 +156,8 @@ struct Key {
     static_clusters: bool,
     /// See [`Dialer::tls`].
     tls: Option<Box<[u8]>>,
+    /// See [`Dialer::is_armeria`].
+    is_armeria: bool,
 }
 
 /// What else decides the resources that a client gets.
@@ -166,6 +169,8 @@ pub(crate) struct Dialer<'a> {
     pub(crate) static_clusters: bool,
     /// The encoded fields with which a gateway calls this cluster over TLS.
     pub(crate) tls: Option<&'a [u8]>,
+    /// The released [`ClientClass`] cannot get a variant for it.
+    pub(crate) is_armeria: bool,
 }
 
 struct Resource {
@@ -324,12 +329,14 @@ impl ResourceCache {
     pub(crate) fn watch_in(
         &self,
         wanted: Wanted<'_>,
-        Dialer { namespace, static_clusters, tls }: Dialer<'_>,
+        Dialer { namespace, static_clusters, tls, is_armeria }: Dialer<'_>,
         watcher: &Arc<dyn Watcher>,
     ) -> (Lookup, Option<Watch>) {
         let Wanted { kind, name, client, class } = wanted;
+        let class = if is_armeria { ClientClass::Envoy } else { class };
         let Ok(parsed) = self.resolve(name, namespace.filter(|_| kind == Kind::Lds)) else {
-            return (build_target(kind, name, None, &Served::Absent, &Routes::None, None, class), None);
+            let lookup = build_target(kind, name, None, &Served::Absent, &Routes::None, None, class);
+            return (if is_armeria { armeria::reduce(lookup) } else { lookup }, None);
         };
         let leg = Leg {
             query: parsed.name.query(client.clone()),
@@ -338,7 +345,8 @@ impl ResourceCache {
         };
         let class = if kind == Kind::Eds { class.for_endpoints() } else { class };
         let tls = tls.filter(|_| kind == Kind::Cds).map(Box::from);
-        let key = Key { kind, name: name.clone(), class, static_clusters: static_clusters && kind == Kind::Rds, tls };
+        let static_clusters = static_clusters && kind == Kind::Rds;
+        let key = Key { kind, name: name.clone(), class, static_clusters, tls, is_armeria };
         loop {
             let topic = self.shared.topic(&leg);
             let mut state = topic.state.lock();
@@ -416,6 +424,9 @@ impl Shared {
     }
 
     fn build(&self, key: &Key, parsed: &Target, latest: &Latest) -> Lookup {
+        if key.is_armeria {
+            return armeria::reduce(self.encode(key, parsed, latest));
+        }
         let is_renamed = key.class == ClientClass::GrpcCore && !latest.outages.is_empty();
         let has_groups = || matches!(&latest.served, Served::Present(service) if super::groups::exist(service));
         if key.kind != Kind::Eds || parsed.host.is_some() || is_renamed || has_groups() {

@@ -212,11 +212,7 @@ async fn a_pod_s_name_leads_to_that_pod_alone_and_follows_its_address() {
     let watcher: Arc<dyn Watcher> = listener.clone();
     let watch = |kind, name: &str| {
         let wanted = Wanted { kind, name: &name.into(), client: &place("a"), class: ClientClass::GrpcGo };
-        case.cache.watch_in(
-            wanted,
-            super::cache::Dialer { namespace: Some("shop"), static_clusters: false, tls: None },
-            &watcher,
-        )
+        case.cache.watch_in(wanted, super::cache::Dialer { namespace: Some("shop"), ..Default::default() }, &watcher)
     };
     let has = |lookup: &Lookup, text: &str| match lookup {
         Lookup::Present(encoded) => String::from_utf8_lossy(encoded.bytes()).contains(text),

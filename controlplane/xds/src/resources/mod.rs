@@ -10,6 +10,8 @@ use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
 use serde::Serialize;
 use xxhash_rust::xxh3::xxh3_64;
 
+#[doc(hidden)]
+pub mod armeria;
 mod backends;
 mod balancing;
 pub mod build;

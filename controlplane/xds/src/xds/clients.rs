@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use super::open::OpenStream;
 use super::protocol::Standing;
 use super::protocol::holding::SyncState;
+use crate::resources::armeria;
 use crate::resources::class::{ClientClass, version_of};
 use crate::resources::{Kind, Version};
 use crate::xds_common::principal::Principal;
@@ -104,6 +105,7 @@ struct Streams {
 pub(super) struct Identity {
     pub(super) node: String,
     pub(super) class: ClientClass,
+    pub(super) is_armeria: bool,
     pub(super) user_agent: String,
     pub(super) version: String,
     pub(super) peer: Peer,
@@ -116,6 +118,7 @@ impl Identity {
         Self {
             node: kept(&node.id),
             class: ClientClass::of(node),
+            is_armeria: armeria::is_client(node),
             user_agent: kept(&node.user_agent_name),
             version: kept(&version_of(node)),
             peer,
@@ -249,7 +252,7 @@ impl Identity {
         subscriptions: BTreeMap<Kind, SubscriptionState>,
         now: Instant,
     ) -> ClientState {
-        let Identity { node, class, user_agent, version, peer, locality } = self.clone();
+        let Identity { node, class, user_agent, version, peer, locality, is_armeria: _ } = self.clone();
         ClientState {
             stream,
             node,

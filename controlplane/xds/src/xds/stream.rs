@@ -411,7 +411,12 @@ impl<V: Wire> State<V> {
             let client = &source_of(&self.identity.locality, is_network && is_cluster_local(&name));
             let wanted = Wanted { kind, name: &name, client, class: self.identity.class };
             let tls = gateway.as_ref().and_then(|gateway| Some(&gateway.cluster_tls.get(&name)?[..]));
-            let dialer = Dialer { namespace: self.namespace.as_deref(), static_clusters, tls };
+            let dialer = Dialer {
+                namespace: self.namespace.as_deref(),
+                static_clusters,
+                tls,
+                is_armeria: self.identity.is_armeria,
+            };
             let (lookup, watch) = self.shared.cache.watch_in(wanted, dialer, &self.watcher);
             self.protocol.update(kind, &name, lookup);
             if let Some(watch) = watch {

@@ -20,12 +20,28 @@ impl Play<'_> {
         self.start_slowly(pods).await?;
         self.until_clients(|now| now.percent_from(faulty::NAME) > 0.0).await?;
         for trial in trials::all() {
+            if trial.policy.contains("maxRequests") {
+                self.restart_grpc_java().await?;
+            }
             self.try_out(&trial, &backends).await?;
         }
         self.federation.list_faulty(BTreeMap::new())?;
         self.give_policy("").await?;
         self.until_clients(|now| now.failures() == 0 && now.percent_from(OWN_ZONE) == 100.0).await?;
         Ok(())
+    }
+
+    /// grpc-java counts some calls of earlier failovers toward `maxRequests` until it restarts; see docs/clients.md.
+    async fn restart_grpc_java(&mut self) -> anyhow::Result<()> {
+        self.except(
+            |it| it.client != "grpc-java",
+            async |play| {
+                play.restart_clients(None).await?;
+                let before = play.mark();
+                play.until_since(&before, super::WITHIN, |since| since.answers() >= 10 * FEW_CALLS).await.map(drop)
+            },
+        )
+        .await
     }
 
     /// Runs one trial. `backends` is keyed by player index.

@@ -176,5 +176,5 @@ impl Play<'_> {
 
 /// Whether the player is a client that uses a gRPC library's built-in xDS support.
 fn is_library(player: &Player) -> bool {
-    matches!(player.subject.kind, Kind::Caller(_))
+    matches!(player.subject.kind, Kind::Caller(_)) && !player.subject.is_armeria()
 }

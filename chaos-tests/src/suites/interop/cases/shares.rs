@@ -10,6 +10,7 @@ use crate::suites::interop::load_reports::{self, Called};
 use crate::suites::interop::outcome::seconds;
 use crate::suites::interop::player::Player;
 use crate::suites::interop::subject::Kind;
+use crate::suites::interop::subject::Lack;
 use crate::suites::interop::tally::Counts;
 use crate::suites::interop::{gateway, routes};
 
@@ -45,7 +46,7 @@ impl Play<'_> {
             let detail = format!("{:.1}/{share:.1} over {} calls", 100.0 - share, called.answers());
             player.found("80/20 locality weights within 3 points", enough && (share - 20.0).abs() <= 3.0, detail);
         }
-        self.read_load_reports().await?;
+        self.except(|it| it.lacks(Lack::LoadReports), Self::read_load_reports).await?;
         self.federation.apply(&format!("{{{failback}}}")).await?;
         self.until_clients(|now| now.percent_from(OWN_ZONE) >= 95.0).await?;
         self.print_new_checks();
@@ -56,6 +57,8 @@ impl Play<'_> {
     /// the next zone the rest. gRPC does not spill by itself, and Envoy must not spill a second time.
     pub(super) async fn fail_over_in_part(&mut self) -> anyhow::Result<()> {
         let [remaining, failing] = [0, 1].map(|pod| format!("{OWN_ZONE}-{pod}"));
+        // The calls that grpc-java keeps counting after a failover look like slowness, and a split would change the shares.
+        self.give_policy("  timeout: 9s\n  pathHealth: Off\n").await?;
         let whole = self.mark();
         self.federation.set(&failing, Some(Readiness::Unready))?;
         let spilled =

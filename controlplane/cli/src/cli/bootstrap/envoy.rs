@@ -88,7 +88,7 @@ pub(super) fn move_certificate(bootstrap: &mut Value, file: &Path) -> Value {
     }]})
 }
 
-fn control_plane_cluster(client: &Client) -> Value {
+pub(super) fn control_plane_cluster(client: &Client) -> Value {
     let host = client.server.host.as_str();
     let is_address = host.parse::<IpAddr>().is_ok();
     let endpoint = json!({"endpoint": {"address": address(host, client.server.port)}});

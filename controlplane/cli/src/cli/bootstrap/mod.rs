@@ -1,6 +1,7 @@
 //! `portolan bootstrap`: prints a client's xDS bootstrap. The control plane's address, the credentials and the client's
 //! locality come from flags. Missing values are read from a topology file or a running control plane.
 
+mod armeria;
 mod envoy;
 pub(super) mod grpc;
 mod known;
@@ -32,6 +33,8 @@ pub(super) enum Bootstrap {
     Grpc(Box<GrpcArgs>),
     /// Print a bootstrap for `envoy -c FILE` that fetches all configuration over one delta ADS stream
     Envoy(Box<EnvoyArgs>),
+    /// Print the bootstrap for Armeria's XdsBootstrap, which balances plain HTTP in the JVM
+    Armeria(Box<Common>),
 }
 
 #[derive(Debug, Args)]
@@ -159,6 +162,7 @@ impl Bootstrap {
                     None => bootstrap,
                 }
             }
+            Self::Armeria(common) => armeria::bootstrap(&common.client("armeria")?),
             Self::Envoy(envoy) => {
                 let client = envoy.common.client("envoy")?;
                 let mut bootstrap = envoy::bootstrap(&client, envoy.gateway.as_ref(), envoy.admin_listen);
