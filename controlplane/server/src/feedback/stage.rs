@@ -302,6 +302,8 @@ impl Stage {
 
     fn follow_catalog(&mut self, now: Duration) {
         for (service, subscriptions) in self.inputs.catalog.take_planned() {
+            let retries = subscriptions.iter().filter_map(|it| Some(it.served.policy.retry.as_ref()?.attempts));
+            self.feed.set_retries(&service, retries.max().unwrap_or(0));
             for subscription in &subscriptions {
                 let (port, scope) = (subscription.served.port, subscription.query.scope);
                 self.ports.entry(PortKey { service: service.clone(), port, scope }).or_insert_with(|| Port::new(now));

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use envoy_types::pb::envoy::config::core::v3::Node;
+use parking_lot::RwLock;
 use portolan_core::catalog::served::{NameScope, PortRef, Query};
 use portolan_core::networks::ADDRESS_KEY;
 use portolan_topology::estimate::{ClientKind, Sample, Trust};
@@ -17,6 +18,7 @@ use tokio::time::Instant;
 
 use super::demand::{DemandKey, Rates};
 use super::identity::{Claims, Identity};
+use super::retries::FirstAttempts;
 use super::store::{Calls, INTERVAL, LoadStore, Report};
 use crate::resources::class::ClientClass;
 use crate::resources::name::ResourceName;
@@ -88,6 +90,8 @@ pub struct Feed {
     replicated: bool,
     next_caller: AtomicU64,
     unsubscribed: AtomicU64,
+    /// The most retries that policy allows, for the services that have any.
+    retries: RwLock<HashMap<ServiceId, u32>>,
 }
 
 /// The part of the store that [`Feed`] reads.
@@ -120,7 +124,17 @@ impl Feed {
         first_caller: u64,
     ) -> Self {
         let (next_caller, unsubscribed) = (AtomicU64::new(first_caller), AtomicU64::default());
-        Self { store, cluster, subscribers, replicated, next_caller, unsubscribed }
+        Self { store, cluster, subscribers, replicated, next_caller, unsubscribed, retries: RwLock::default() }
+    }
+
+    /// Sets how often the clients of `service` may retry a call.
+    pub fn set_retries(&self, service: &ServiceId, retries: u32) {
+        let mut all = self.retries.write();
+        if retries > 0 {
+            all.insert(service.clone(), retries)
+        } else {
+            all.remove(service)
+        };
     }
 
     /// Removes and returns what has arrived since the last call.
@@ -193,6 +207,7 @@ impl Feed {
             version: 0,
             subscriptions: BTreeMap::new(),
             rates: Vec::new(),
+            first_attempts: HashMap::new(),
         }
     }
 }
@@ -209,6 +224,8 @@ pub(super) struct Caller {
     is_network_gateway: bool,
     version: u64,
     subscriptions: BTreeMap<ServiceId, Vec<Subscription>>,
+    /// For the names in its last report whose retries it does not report apart.
+    first_attempts: HashMap<(ResourceName, Option<ServicePort>), FirstAttempts>,
     rates: Vec<(Claim, u128)>,
 }
 
@@ -235,6 +252,7 @@ impl Caller {
         let is_demand = |calls: &&Calls| {
             source.cluster == self.feed.cluster && !(forwards && calls.name.scope == NameScope::Cluster)
         };
+        let (retries, mut earlier) = (self.feed.retries.read(), std::mem::take(&mut self.first_attempts));
         let rate = |calls: &Calls| {
             let key = (calls.name.service.clone(), source.zone.clone(), calls.name.scope);
             let bounded = self.identity.trust(&calls.name.service) == Trust::Bounded;
@@ -242,7 +260,16 @@ impl Caller {
             // A first report may cover only an instant.
             let seconds = calls.interval.max(INTERVAL / 2).as_secs_f64();
             let first_attempts = localities(calls).map(|(_, report)| report.issued.saturating_sub(report.repeated));
-            (key, (PER_REQUEST * first_attempts.fold(calls.dropped, u64::saturating_add) as f64 / seconds) as u128)
+            let mut rate = PER_REQUEST * first_attempts.fold(calls.dropped, u64::saturating_add) as f64 / seconds;
+            if let Some(retries) = retries.get(&calls.name.service).filter(|_| self.kind != ClientKind::Portolan) {
+                let failed: f64 =
+                    localities(calls).map(|(_, report)| PER_REQUEST * report.failed as f64 / seconds).sum();
+                let name = (calls.name.clone(), calls.dialed.clone());
+                let mut past = earlier.remove(&name).unwrap_or_default();
+                rate = past.estimate(rate, failed, *retries);
+                self.first_attempts.insert(name, past);
+            }
+            (key, rate as u128)
         };
         let rates = calls.iter().copied().filter(is_demand).map(rate).filter(|(_, rate)| *rate > 0).collect();
         Counted { calls, rates }

@@ -13,7 +13,9 @@ mod identity;
 pub mod known;
 mod merge;
 mod open_calls;
+mod retries;
 pub mod service;
 pub mod store;
-mod traffic;
+#[doc(hidden)]
+pub mod traffic;
 mod window;
