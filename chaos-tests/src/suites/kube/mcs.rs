@@ -33,6 +33,8 @@ pub(super) fn checks() -> Vec<Check> {
         ),
         Check::new("mcs: a cluster that exports all Services has all of them imported", everything),
         Check::new("mcs: the older of two conflicting exports wins, and both report the conflict", conflict),
+        Check::new("mcs: an import has the IP family and traffic fields of its export", properties),
+        Check::new("mcs: an import omits the fields that an older CRD lacks", older_crd),
         Check::new("mcs: without the CRDs, a namespace label exports Services", labelled),
         Check::new("mcs: another controller's import is not modified until it is deleted", foreign_import),
         Check::lasting(
@@ -106,6 +108,58 @@ async fn imported(lab: Lab) -> anyhow::Result<()> {
     .await?;
     ensure!(all.get_opt("theirs").await?.is_some(), "another controller's EndpointSlice was deleted");
     Ok(())
+}
+
+/// Waits until the `spec` of east's import `name` has `fields`, and an address that starts with `prefix`.
+async fn import_has(east: &Site, name: &str, prefix: &str, fields: Value) -> anyhow::Result<()> {
+    eventually("the import has its fields", WITHIN, || async {
+        let spec = east.imports().get(name).await?.data["spec"].take();
+        let has_address = spec["ips"][0].as_str().is_some_and(|ip| ip.starts_with(prefix));
+        ensure!(has_address && fields.as_object().into_iter().flatten().all(|(key, it)| spec[key] == *it), "{spec}");
+        Ok(Some(()))
+    })
+    .await
+}
+
+async fn properties(lab: Lab) -> anyhow::Result<()> {
+    let [east, west] = two(&lab, [80, 80], &["--write-imports"]).await?;
+    let fields =
+        json!({"ipFamilies": ["IPv6"], "internalTrafficPolicy": "Local", "trafficDistribution": "PreferClose"});
+    let mut spec = fields.clone();
+    spec["ports"] = json!([{"port": 80}]);
+    Writer::new(west.client.clone(), "shop").await?.service("cart", spec, json!({})).await?;
+    import_has(&east, "cart", "fd00:", fields).await?;
+
+    let services: Api<Service> = Api::namespaced(west.client.clone(), "shop");
+    let unset = json!({"trafficDistribution": null});
+    services.patch("cart", &PatchParams::default(), &Patch::Merge(json!({"spec": unset}))).await?;
+    import_has(&east, "cart", "fd00:", unset).await?;
+
+    // The import outlives its last IPv6 export, so it needs a new address.
+    Writer::new(east.client.clone(), "shop")
+        .await?
+        .service("cart", json!({"ports": [{"port": 80}]}), json!({}))
+        .await?;
+    east.export_of("cart").await?;
+    eventually("the export reports the conflict", WITHIN, || async {
+        let status = east.exports().get("cart").await?.data["status"].to_string();
+        Ok(status.contains("IPFamilyConflict,InternalTrafficPolicyConflict").then_some(()))
+    })
+    .await?;
+    services.delete("cart", &DeleteParams::default()).await?;
+    import_has(&east, "cart", "10.", json!({"ipFamilies": ["IPv4"], "internalTrafficPolicy": "Cluster"})).await
+}
+
+async fn older_crd(lab: Lab) -> anyhow::Result<()> {
+    let [east, west] = two(&lab, [80, 80], &DECLARED).await?;
+    let removals = ["ipFamilies", "internalTrafficPolicy"].map(|field| {
+        json!({"op": "remove", "path": format!("/spec/versions/0/schema/openAPIV3Schema/properties/spec/properties/{field}")})
+    });
+    let patch =
+        ["patch", "crd", "serviceimports.multicluster.x-k8s.io", "--type=json", "-p", &json!(removals).to_string()];
+    lab.kubectl(east.server.kubeconfig(), &patch).await?.done()?;
+    west.export().await?;
+    import_has(&east, "checkout", "10.", json!({"ipFamilies": null})).await
 }
 
 async fn everything(lab: Lab) -> anyhow::Result<()> {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use portolan_topology::names::ServiceId;
 use portolan_topology::service::{Export, LocalServices};
+use serde::{Deserialize, Serialize};
 
 /// The namespace and name of the API server's Service. Every cluster has one, but each is a different service.
 pub const API_SERVER: (&str, &str) = ("default", "kubernetes");
@@ -28,6 +29,27 @@ pub struct Exports {
     pub namespaces: BTreeMap<String, bool>,
     /// The Multi-Cluster Services API properties to gossip for each service that Kubernetes exports.
     pub services: Arc<BTreeMap<ServiceId, Export>>,
+    /// Their further properties, where these are not the defaults.
+    pub properties: BTreeMap<ServiceId, Properties>,
+}
+
+/// The properties of an exported Service that the released [`Export`] cannot hold.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Properties {
+    pub ip_families: Vec<String>,
+    pub internal_traffic_policy: String,
+    pub traffic_distribution: Option<String>,
+}
+
+impl Default for Properties {
+    fn default() -> Self {
+        Self {
+            ip_families: vec!["IPv4".to_owned()],
+            internal_traffic_policy: "Cluster".to_owned(),
+            traffic_distribution: None,
+        }
+    }
 }
 
 impl Exports {

@@ -74,7 +74,9 @@ impl Controllers {
         let (statuses, forbidden) = (context.gateways.clone(), context.forbidden.clone());
         let inputs = gateway::Inputs { client: client.clone(), statuses, forbidden, gateways: *gateways };
         let routes = gateway::run(inputs, lease.standing());
+        let properties = mcs::properties::gossip(context.policy.federation.exchange().clone(), context.exports.clone());
         let tasks = vec![
+            tasks::spawn("export properties", properties),
             tasks::spawn("policy controller", policy),
             tasks::spawn("Event controller", note_events),
             tasks::spawn("Multi-Cluster Services controller", services),

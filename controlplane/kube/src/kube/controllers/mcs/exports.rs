@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{Namespace, Service};
 use kube::Client;
 use kube::api::DynamicObject;
 use kube::runtime::watcher;
-use portolan_core::catalog::exports::{API_SERVER, Exports, LABEL, opts_out};
+use portolan_core::catalog::exports::{API_SERVER, Exports, LABEL, Properties, opts_out};
 use portolan_core::tasks;
 use portolan_topology::names::ServiceId;
 use portolan_topology::service::{Export, ExportedPort};
@@ -28,6 +28,7 @@ pub(super) struct Shape {
     headless: bool,
     affinity: Option<u32>,
     ports: Vec<ExportedPort>,
+    properties: Properties,
     /// Why it cannot be exported.
     unexportable: Option<&'static str>,
 }
@@ -115,7 +116,13 @@ fn shape(service: Service) -> Option<Shape> {
         (_, true) => Some("it is the cluster's own API server, which differs in each cluster"),
         _ => None,
     };
-    Some(Shape { created, headless, affinity, ports: ports.collect(), unexportable })
+    let default = Properties::default();
+    let properties = Properties {
+        ip_families: spec.ip_families.unwrap_or(default.ip_families),
+        internal_traffic_policy: spec.internal_traffic_policy.unwrap_or(default.internal_traffic_policy),
+        traffic_distribution: spec.traffic_distribution,
+    };
+    Some(Shape { created, headless, affinity, ports: ports.collect(), properties, unexportable })
 }
 
 /// Whether a namespace opts in or out, if it does either.
@@ -138,6 +145,7 @@ fn exports(
     let unreadable = all && !namespaces.synced && hidden.contains_key("namespaces");
     let whole = namespaces.objects.iter().filter(|(_, label)| label.unwrap_or(all));
     let whole: BTreeMap<String, bool> = whole.map(|((_, name), _)| (name.clone(), true)).collect();
+    let (mut properties, default) = (BTreeMap::new(), Properties::default());
     let exported =
         services.objects.iter().filter(|(_, shape)| shape.unexportable.is_none()).filter_map(|(name, shape)| {
             // A redundant ServiceExport must not make the export newer.
@@ -145,6 +153,7 @@ fn exports(
             let since = if anyway { shape.created } else { declared.objects.get(name)?.created };
             let id: ServiceId = format!("{}.{}", name.1, name.0).parse().ok()?;
             let (headless, affinity, ports) = (shape.headless, shape.affinity, shape.ports.clone());
+            properties.extend((shape.properties != default).then(|| (id.clone(), shape.properties.clone())));
             Some((id, Export { since, headless, affinity, ports }))
         });
     // Declared exports must not be withdrawn because ServiceExports cannot be listed. If the CRD was never installed,
@@ -153,7 +162,7 @@ fn exports(
     let synced = services.synced && (namespaces.synced || unreadable) && declared_known;
     let services = Arc::new(exported.collect());
     // With declared exports, only the services with an entry are exported.
-    Exports { synced, all: unreadable, namespaces: if all { whole } else { BTreeMap::new() }, services }
+    Exports { synced, all: unreadable, namespaces: if all { whole } else { BTreeMap::new() }, services, properties }
 }
 
 /// The status, reason and message of a ServiceExport's `Valid` condition.

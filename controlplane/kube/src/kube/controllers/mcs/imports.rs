@@ -100,8 +100,10 @@ async fn write(
     // A writer that has just started may not yet have the state of every cluster behind an import.
     let known = |name: &Name| imports.objects.get(name).is_none_or(|import| plan.may_write(name, &import.clusters()));
     for (name, (import, wanted)) in &plan.services {
-        if known(import) {
-            objects.apply(&service_resource(), name, wanted, services.objects.get(name).map(AsRef::as_ref)).await;
+        match services.objects.get(name).map(AsRef::as_ref) {
+            _ if !known(import) => {}
+            Some(there) if there.needs_replacing(wanted) => objects.remove(&service_resource(), name, there).await,
+            there => objects.apply(&service_resource(), name, wanted, there).await,
         }
     }
     for (name, wanted) in plan.imports.iter().filter(|(name, _)| known(name)) {

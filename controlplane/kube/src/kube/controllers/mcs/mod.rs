@@ -7,12 +7,14 @@
 //! topology, or stops exporting. An import and its address survive the failure of its clusters.
 
 pub mod exports;
+mod families;
 mod imports;
 mod objects;
 mod observed;
 mod plan;
 #[cfg(test)]
 mod plan_tests;
+pub(crate) mod properties;
 mod refusals;
 mod slices;
 pub(crate) mod writer;

@@ -1,6 +1,7 @@
 //! Writes and deletes the plan's objects, one request at a time. Field ownership is forced only on objects that
 //! Portolan manages. Failed requests are retried, and rejected ones with exponential backoff.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::ObjectReference;
@@ -19,16 +20,21 @@ use crate::kube::events::Events;
 /// The retry delay after a failure other than a rejection.
 const AGAIN_AFTER: Duration = Duration::from_secs(5);
 
+/// The fields of a ServiceImport that older CRDs do not have. The API server then rejects the whole object.
+const NEWER_FIELDS: [&str; 3] = ["ipFamilies", "internalTrafficPolicy", "trafficDistribution"];
+
 pub(super) struct Objects {
     client: Client,
     events: Events,
     refusals: Refusals,
     again: Option<Instant>,
+    /// Those of [`NEWER_FIELDS`] that the installed CRD lacks.
+    undeclared: Vec<&'static str>,
 }
 
 impl Objects {
     pub(super) fn new(client: Client, events: Events) -> Self {
-        Self { client, events, refusals: Refusals::default(), again: None }
+        Self { client, events, refusals: Refusals::default(), again: None, undeclared: Vec::new() }
     }
 
     /// Takes the earliest retry time of the requests since the last call.
@@ -48,14 +54,18 @@ impl Objects {
         wanted: &Value,
         there: Option<&Observed>,
     ) {
-        if there.is_some_and(|there| there.is(wanted)) {
+        let mut wanted = Cow::Borrowed(wanted);
+        for field in self.undeclared.iter().filter(|_| resource.kind == "ServiceImport") {
+            wanted.to_mut()["spec"].as_object_mut().and_then(|spec| spec.remove(*field));
+        }
+        if there.is_some_and(|there| there.is(&wanted)) {
             return;
         }
         // The object may have another manager, so without `force` the apply fails with a conflict.
         let ours = there.is_some_and(|there| there.ours);
         let parameters = PatchParams { force: ours, ..PatchParams::apply(FIELD_MANAGER) };
         let uid = there.and_then(|there| there.uid.as_deref());
-        self.patch(resource, "", name, uid, wanted, &parameters).await;
+        self.patch(resource, "", name, uid, &wanted, &parameters).await;
     }
 
     /// Applies an object's status. Unless the object is `ours`, fields of other managers are not overwritten.
@@ -101,6 +111,16 @@ impl Objects {
             Err(kube::Error::Api(status)) if status.code == 404 && !part.is_empty() => return,
             Err(error) => error,
         };
+        let message = Causes(&error).to_string();
+        let is_undeclared = |field: &&str| message.contains(&format!(".spec.{field}: field not declared in schema"));
+        if let Some(field) = NEWER_FIELDS.into_iter().filter(is_undeclared).find(|it| !self.undeclared.contains(it)) {
+            tracing::warn!(
+                field,
+                "the ServiceImport CRD lacks this field, so imports omit it; upgrade the CRD and restart"
+            );
+            self.undeclared.push(field);
+            return self.later(Instant::now());
+        }
         tracing::warn!(kind = subject.0, namespace = name.0, name = name.1, error = %Causes(&error), "cannot write MCS object");
         if is_refusal(&error) {
             // A rejected object (such as a slice with a disallowed address) does not block the others.
@@ -128,7 +148,7 @@ impl Objects {
                     kind = resource.kind,
                     namespace = name.0,
                     name = name.1,
-                    "deleted MCS object: no cluster exports the service"
+                    "deleted an MCS object that no export needs"
                 );
             }
             // The object was already deleted or replaced.

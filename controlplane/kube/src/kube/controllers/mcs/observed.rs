@@ -60,6 +60,13 @@ impl Observed {
                 .iter()
                 .filter_map(|part| Some((part, wanted.get(part)?)))
                 .all(|(part, wanted)| contains(&self.fields["metadata"][part], wanted)),
+            // Of an import, this field can be removed, and the API server gives it no default.
+            "spec"
+                if self.fields["spec"]["trafficDistribution"] != wanted["trafficDistribution"]
+                    && wanted.get("type").is_some() =>
+            {
+                false
+            }
             name => contains(&self.fields[name], wanted),
         })
     }
@@ -78,6 +85,14 @@ impl Observed {
     pub(super) fn clusters(&self) -> Vec<String> {
         let clusters = self.fields["status"]["clusters"].as_array().into_iter().flatten();
         clusters.filter_map(|cluster| cluster["cluster"].as_str().map(str::to_owned)).collect()
+    }
+
+    /// Whether `wanted` changes a Service's first IP family, which is immutable.
+    pub(super) fn needs_replacing(&self, wanted: &Value) -> bool {
+        wanted["spec"]["ipFamilies"]
+            .get(0)
+            .zip(self.fields["spec"]["ipFamilies"].get(0))
+            .is_some_and(|(new, old)| new != old)
     }
 
     /// The cluster IPs assigned to a Service.

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use portolan_core::catalog::exports::Exports;
+use portolan_core::catalog::exports::{Exports, Properties};
 use portolan_federation::model::Remote;
 use portolan_topology::names::{ClusterName, ServiceId, ServicePort};
 use portolan_topology::service::{Export, ExportedPort, LocalServices};
@@ -14,6 +14,8 @@ use portolan_topology::view::Liveness;
 use serde_json::{Value, json};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::families::{self, Offer};
+use super::properties::ByCluster;
 use super::slices::{self, Of};
 use super::{GROUP, MANAGED_BY, SERVICE_NAME, US};
 use crate::kube::api::mirror::Name;
@@ -27,6 +29,7 @@ pub(super) struct Seen<'a> {
     pub(super) exports: &'a Exports,
     pub(super) local: &'a LocalServices,
     pub(super) remote: &'a Remote,
+    pub(super) properties: &'a ByCluster,
 }
 
 /// Existing state that the plan takes as given.
@@ -75,6 +78,8 @@ pub(super) struct Conflict {
 pub(super) struct Exported<'a> {
     pub(super) cluster: &'a ClusterName,
     pub(super) export: &'a Export,
+    /// `None` if the cluster does not send them.
+    properties: Option<Properties>,
 }
 
 /// The endpoint lists that the plan needs.
@@ -104,23 +109,32 @@ pub(super) fn plan(seen: &Seen<'_>, given: &Given) -> Plan {
         let Some(oldest) = exported.first().map(|it| it.export) else { continue };
         let (ports, owner) = (union(&exported), given.owners.get(&name).map(|uid| owner(id, uid)));
         let derived = (!oldest.headless).then(|| derived_name(id));
-        let mut import = import(id, oldest, &ports);
+        let of = Of { id, ports: &ports, derived: derived.as_deref(), owner: owner.as_ref() };
+        let offers = exported
+            .iter()
+            .map(|it| Offer { listed: slices::add(seen, &mut plan, &of, it), declared: it.properties.as_ref() });
+        let offers = Vec::from_iter(offers);
+        let mut import = import(id, oldest, offers[0].declared, &ports);
+        let mut ip_families = BTreeSet::from_iter(offers.iter().flat_map(Offer::families));
         if let Some(derived) = &derived {
             let derived = (name.0.clone(), derived.clone());
-            if let Some(addresses) = given.addresses.get(&derived) {
-                import["spec"]["ips"] = addresses.as_slice().into();
+            let address = given.addresses.get(&derived).and_then(|addresses| addresses.first());
+            let family = families::choose(&offers, address.map(|it| families::of_address(it)));
+            if let Some(address) = address.filter(|it| family == Some(families::of_address(it))) {
+                import["spec"]["ips"] = json!([address]);
             }
-            let service = service(&derived.1, id, oldest, &ports, owner.as_ref());
+            let mut service = service(&derived.1, id, oldest, &ports, owner.as_ref());
+            family.into_iter().for_each(|family| service["spec"]["ipFamilies"] = json!([family]));
+            ip_families = family.into_iter().collect();
             plan.services.insert(derived, (name.clone(), service));
+        }
+        if !ip_families.is_empty() {
+            import["spec"]["ipFamilies"] = json!(ip_families);
         }
         plan.imports.insert(name.clone(), import);
         let mut clusters: Vec<_> = exported.iter().map(|it| it.cluster.to_string()).collect();
         clusters.sort();
         plan.clusters.insert(name, clusters);
-        let of = Of { id, ports: &ports, derived: derived.as_deref(), owner: owner.as_ref() };
-        for exported in &exported {
-            slices::add(seen, &mut plan, &of, exported);
-        }
     }
     plan
 }
@@ -147,7 +161,10 @@ fn by_service<'a>(seen: &Seen<'a>) -> BTreeMap<&'a ServiceId, Vec<Exported<'a>>>
     let mut services: BTreeMap<&ServiceId, Vec<Exported<'_>>> = BTreeMap::new();
     let mut add = |cluster: &'a ClusterName, id: &'a ServiceId, export: &'a Export| {
         if seen.namespaces.contains(id.namespace()) {
-            services.entry(id).or_default().push(Exported { cluster, export });
+            let all =
+                if cluster == seen.cluster { Some(&seen.exports.properties) } else { seen.properties.get(cluster) };
+            let properties = all.map(|all| all.get(id).cloned().unwrap_or_default());
+            services.entry(id).or_default().push(Exported { cluster, export, properties });
         }
     };
     for (id, export) in seen.exports.services.iter() {
@@ -173,7 +190,25 @@ fn by_service<'a>(seen: &Seen<'a>) -> BTreeMap<&'a ServiceId, Vec<Exported<'a>>>
 fn conflict(exported: &[Exported<'_>]) -> Option<Conflict> {
     let (oldest, younger) = exported.split_first()?;
     let mut differences: Vec<(&str, String)> = Vec::new();
-    for Exported { cluster, export } in younger {
+    for Exported { cluster, export, properties } in younger {
+        if let Some((own, first)) = properties.as_ref().zip(oldest.properties.as_ref()) {
+            let fields = [
+                ("IPFamilyConflict", "ipFamilies", own.ip_families != first.ip_families),
+                (
+                    "InternalTrafficPolicyConflict",
+                    "internalTrafficPolicy",
+                    own.internal_traffic_policy != first.internal_traffic_policy,
+                ),
+                (
+                    "TrafficDistributionConflict",
+                    "trafficDistribution",
+                    own.traffic_distribution != first.traffic_distribution,
+                ),
+            ];
+            let differing = fields.into_iter().filter(|(.., differs)| *differs);
+            differences
+                .extend(differing.map(|(reason, field, _)| (reason, format!("cluster {cluster} differs in {field}"))));
+        }
         if export.headless != oldest.export.headless {
             differences.push(("TypeConflict", format!("cluster {cluster} exports it as {}", kind(export))));
         }
@@ -190,6 +225,11 @@ fn conflict(exported: &[Exported<'_>]) -> Option<Conflict> {
                 let differs = format!("cluster {cluster} has port {theirs}, but an older export has {first}");
                 differences.push(("PortConflict", differs));
             }
+        }
+    }
+    for port in union(exported) {
+        for lacking in exported.iter().filter(|it| !it.export.ports.iter().any(|own| is_same(own, &port))) {
+            differences.push(("PortConflict", format!("cluster {} lacks port {}", lacking.cluster, written(&port))));
         }
     }
     let holds = format!(
@@ -231,9 +271,13 @@ fn union(exported: &[Exported<'_>]) -> Vec<ExportedPort> {
     ports
 }
 
-fn import(id: &ServiceId, oldest: &Export, ports: &[ExportedPort]) -> Value {
+fn import(id: &ServiceId, oldest: &Export, properties: Option<&Properties>, ports: &[ExportedPort]) -> Value {
     let mut spec = affinity(oldest);
     spec["type"] = kind(oldest).into();
+    if let Some(properties) = properties {
+        spec["internalTrafficPolicy"] = json!(properties.internal_traffic_policy);
+        properties.traffic_distribution.iter().for_each(|it| spec["trafficDistribution"] = json!(it));
+    }
     spec["ports"] = ports.iter().map(port_of).collect();
     json!({
         "apiVersion": format!("{GROUP}/v1alpha1"),

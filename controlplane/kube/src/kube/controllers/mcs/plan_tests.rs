@@ -39,6 +39,7 @@ struct World {
     local: LocalServices,
     remote: Remote,
     given: Given,
+    properties: super::properties::ByCluster,
 }
 
 fn checkout() -> ServiceId {
@@ -61,6 +62,7 @@ impl World {
             local: LocalServices { synced: true, services: BTreeMap::new() },
             remote: Remote::default(),
             given: Given::default(),
+            properties: BTreeMap::new(),
         };
         for name in ["use1-b", "use1-c", "far"] {
             world.gossiped(name, |_| {});
@@ -120,6 +122,7 @@ impl World {
             exports: &self.exports,
             local: &self.local,
             remote: &self.remote,
+            properties: &self.properties,
         })
     }
 
@@ -429,4 +432,32 @@ proptest! {
             }
         }
     }
+}
+
+#[test]
+fn the_address_of_an_import_is_in_a_family_that_its_endpoints_have() {
+    for (endpoints, address, family, is_kept) in [
+        (&["[fd00::1]:80"][..], "10.96.0.9", "IPv6", false),
+        (&["[fd00::1]:80"], "fd00:96::9", "IPv6", true),
+        (&[], "fd00:96::9", "IPv6", true),
+    ] {
+        let mut world = World::new();
+        world.exports("use1-b", export(5, 80), endpoints);
+        let derived = world.plan().services.pop_first().unwrap().0;
+        world.given.addresses.insert(derived.clone(), vec![address.to_owned()]);
+        let plan = world.plan();
+        let import = &checkout_import(&plan)["spec"];
+        assert_eq!([&plan.services[&derived].1["spec"]["ipFamilies"], &import["ipFamilies"]], [&json!([family]); 2]);
+        assert_eq!(import["ips"] == json!([address]), is_kept);
+    }
+}
+
+#[test]
+fn differing_sets_of_ports_conflict() {
+    let (mut world, mut more) = (World::new(), export(6, 80));
+    more.ports.push(ExportedPort { name: Some("admin".to_owned()), ..export(6, 81).ports.remove(0) });
+    world.exports("use1-b", export(5, 80), &[]);
+    world.exports("use1-c", more, &[]);
+    let Conflict { reason, message } = &world.conflicts()[&checkout()];
+    assert!(reason == "PortConflict" && message.starts_with("cluster use1-b lacks port admin 81/TCP;"), "{message}");
 }

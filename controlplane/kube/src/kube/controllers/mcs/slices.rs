@@ -26,16 +26,16 @@ pub(super) struct Of<'a> {
 }
 
 /// Adds a cluster's slices of a service, unless the cluster has failed. Ports are matched by name, or by number if no
-/// name matches.
-pub(super) fn add(seen: &Seen<'_>, plan: &mut Plan, of: &Of<'_>, exported: &Exported<'_>) {
-    let cluster = exported.cluster;
+/// name matches. Returns the IP families of the slices.
+pub(super) fn add(seen: &Seen<'_>, plan: &mut Plan, of: &Of<'_>, exported: &Exported<'_>) -> BTreeSet<&'static str> {
+    let (cluster, mut families) = (exported.cluster, BTreeSet::new());
     if plan.dead.contains(cluster) {
-        return;
+        return families;
     }
     let network = |name: &ClusterName| seen.topology.cluster(name).map(|cluster| &cluster.network);
     if network(cluster) != network(seen.cluster) {
         // The cluster's pods are unreachable from this network, and its gateways are not endpoints of the service.
-        return;
+        return families;
     }
     // Endpoints are known only for TCP ports.
     for port in of.ports.iter().filter(|port| port.protocol == "TCP") {
@@ -61,6 +61,7 @@ pub(super) fn add(seen: &Seen<'_>, plan: &mut Plan, of: &Of<'_>, exported: &Expo
         let zones = seen.topology.cluster(cluster).into_iter().flat_map(|cluster| &cluster.zones);
         let zones: Vec<_> = zones.map(|zone| (zone.to_dns_label(), zone.as_str())).collect();
         for (group, mut members) in grouped {
+            families.insert(family(group.0));
             for zone in members.iter_mut().filter_map(|(_, zone)| zone.as_mut()) {
                 *zone = zones.iter().find(|(label, _)| label.as_str() == *zone).map_or(*zone, |(_, name)| *name);
             }
@@ -71,6 +72,7 @@ pub(super) fn add(seen: &Seen<'_>, plan: &mut Plan, of: &Of<'_>, exported: &Expo
             }
         }
     }
+    families
 }
 
 type Member<'a> = (&'a Endpoint, Option<&'a str>);

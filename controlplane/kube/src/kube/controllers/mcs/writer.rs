@@ -19,6 +19,7 @@ use super::exports::{Declared, Shape, declarations, readiness, services, validit
 use super::imports::Imports;
 use super::objects::{Objects, reference};
 use super::plan::{Conflict, Seen, conflicts};
+use super::properties;
 use super::service_export;
 use crate::kube::api::mirror::{Mirror, Name};
 use crate::kube::events::Events;
@@ -80,12 +81,14 @@ impl<'a> Writer<'a> {
         let mut local = self.inputs.context.local.clone();
         let mut topology = self.inputs.context.topology.clone();
         let mut exports = self.inputs.context.exports.clone();
+        let mut records = self.inputs.context.policy.federation.exchange().records();
         loop {
+            let gossiped = records.borrow().clone();
             remote.borrow_and_update();
             local.borrow_and_update();
             topology.borrow_and_update();
             exports.borrow_and_update();
-            self.reconcile().await;
+            self.reconcile(&properties::read(&gossiped)).await;
             let (again, imports) = (self.objects.again(), &mut self.imports);
             tokio::select! {
                 () = async {
@@ -100,6 +103,7 @@ impl<'a> Writer<'a> {
                         None => std::future::pending().await,
                     }
                 } => {}
+                () = properties::changed_since(&mut records, &gossiped) => {}
                 _ = remote.changed() => {}
                 _ = local.changed() => {}
                 _ = topology.changed() => {}
@@ -112,7 +116,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    async fn reconcile(&mut self) {
+    async fn reconcile(&mut self, properties: &properties::ByCluster) {
         let (namespaces, services, declared) = (self.namespaces.now(), self.services.now(), self.declared.now());
         if !namespaces.synced {
             return;
@@ -128,6 +132,7 @@ impl<'a> Writer<'a> {
             exports: &exports,
             local: &local,
             remote: &remote,
+            properties,
         };
         if let Some(imports) = &mut self.imports {
             imports.reconcile(&seen, &mut self.objects).await;
