@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use portolan_controlplane::report::html::{self, Check, color, figure, head};
 use portolan_controlplane::report::svg::{Frame, escape, round_up};
-use portolan_topology::names::RegionName;
+use portolan_topology::names::Locality;
 
 use super::Run;
 use super::json::{OutcomeReport, Report, Verdict};
@@ -95,27 +95,26 @@ fn plots(page: &mut String, record: &Record, duration: Duration, suffix: &str, m
         unit,
         marks,
     };
-    let regions: Vec<RegionName> = {
-        let to = record.backends.iter().map(|backend| &backend.locality.region);
-        series.answered.keys().chain(to).cloned().collect::<BTreeSet<_>>().into_iter().collect()
-    };
-    let class = |region: &RegionName| color(regions.iter().position(|other| other == region).unwrap_or(0));
-
-    let _ = writeln!(page, "<h2>Traffic by region{suffix}</h2>");
-    page.push_str(&html::legend(regions.iter().map(|region| (class(region), region.to_string()))));
-    for (from, by_region) in &series.answered {
-        let title = format!("Successful calls from clients in {from}, by backend region");
-        let frame = frame(title.clone(), 170.0, 100.0, "%");
-        let totals: Vec<usize> =
-            (0..series.calls.len()).map(|index| by_region.values().map(|values| values[index]).sum()).collect();
-        let layers: Vec<_> = by_region
-            .iter()
-            .map(|(to, values)| {
-                let percent = |(value, total): (&usize, &usize)| 100.0 * *value as f64 / (*total).max(1) as f64;
-                (class(to), to.to_string(), values.iter().zip(&totals).map(percent).collect())
-            })
-            .collect();
-        page.push_str(&figure(&title, &frame.draw(&frame.stacked(window, &layers))));
+    let zone = |it: &Locality| it.zone.as_ref().map_or(it.region.to_string(), |zone| format!("{}/{zone}", it.region));
+    let namers: [fn(&Locality) -> String; 2] = [|it| it.region.to_string(), zone];
+    for (level, name_of) in ["region", "zone"].into_iter().zip(namers) {
+        let names = BTreeSet::from_iter(record.backends.iter().map(|backend| name_of(&backend.locality)));
+        let _ = writeln!(page, "<h2>Traffic by {level}{suffix}</h2>");
+        page.push_str(&html::legend((0..).map(color).zip(names.iter().cloned())));
+        for (from, answered) in &series.answered {
+            let layers = Vec::from_iter(names.iter().enumerate().map(|(index, name)| {
+                let own =
+                    Vec::from_iter(answered.iter().filter(|(to, _)| name_of(to) == *name).map(|(_, calls)| calls));
+                let percent = |at: usize| {
+                    let total: usize = answered.values().map(|calls| calls[at]).sum();
+                    100.0 * own.iter().map(|calls| calls[at]).sum::<usize>() as f64 / total.max(1) as f64
+                };
+                (color(index), name.clone(), (0..series.calls.len()).map(percent).collect())
+            }));
+            let frame =
+                frame(format!("Successful calls from clients in {from}, by backend {level}"), 170.0, 100.0, "%");
+            page.push_str(&figure(&frame.title, &frame.draw(&frame.stacked(window, &layers))));
+        }
     }
 
     let failed: Vec<f64> = series.failed.iter().map(|count| *count as f64).collect();

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use portolan_topology::names::RegionName;
+use portolan_topology::names::{Locality, RegionName};
 
 use crate::measure::{Record, percentile};
 
@@ -17,8 +17,8 @@ const SHORTEST: Duration = Duration::from_millis(200);
 pub(super) struct Series {
     /// The length of a window.
     pub(super) window: Duration,
-    /// Successful calls by client region, then backend region, then window.
-    pub(super) answered: BTreeMap<RegionName, BTreeMap<RegionName, Vec<usize>>>,
+    /// Successful calls by client region, then backend locality, then window.
+    pub(super) answered: BTreeMap<RegionName, BTreeMap<Locality, Vec<usize>>>,
     /// Failed calls by window.
     pub(super) failed: Vec<usize>,
     /// Calls by window.
@@ -33,7 +33,7 @@ impl Series {
     pub(super) fn new(record: &Record, duration: Duration) -> Self {
         let window = (duration / POINTS).max(SHORTEST);
         let count = usize::try_from(duration.as_nanos().div_ceil(window.as_nanos())).unwrap_or(1).max(1);
-        let mut answered: BTreeMap<RegionName, BTreeMap<RegionName, Vec<usize>>> = BTreeMap::new();
+        let mut answered: BTreeMap<RegionName, BTreeMap<Locality, Vec<usize>>> = BTreeMap::new();
         for client in &record.clients {
             answered.entry(client.locality.region.clone()).or_default();
         }
@@ -48,9 +48,9 @@ impl Series {
             };
             latencies[index].push(call.end - call.start);
             let from = &record.client(call.client).locality.region;
-            let to = &record.backend(backend).locality.region;
-            let by_region = answered.entry(from.clone()).or_default();
-            by_region.entry(to.clone()).or_insert_with(|| vec![0; count])[index] += 1;
+            let to = &record.backend(backend).locality;
+            let by_locality = answered.entry(from.clone()).or_default();
+            by_locality.entry(to.clone()).or_insert_with(|| vec![0; count])[index] += 1;
         }
         let p50 = latencies.iter_mut().map(|window| percentile(window, 50)).collect();
         let p99 = latencies.iter_mut().map(|window| percentile(window, 99)).collect();

@@ -42,7 +42,7 @@ fn the_page_is_whole_and_needs_nothing_from_outside() {
         assert!(!page.contains(outside), "{outside}");
     }
     // Three regions' shares, errors, latency; each marks both steps.
-    assert_eq!(page.matches("<svg").count(), 5);
+    assert_eq!(page.matches("<svg").count(), 8);
     assert_eq!(page.matches("class=\"mark\" d=").count(), 10);
     assert_eq!(page.matches("<svg").count(), page.matches("</svg>").count());
 }

@@ -192,7 +192,7 @@ async fn a_drill_passes_and_reports_predicted_beside_measured() {
     assert!(share(1, "predicted") == 1.0 && share(1, "measured") >= 0.97, "{report:#}");
     assert!(report["requests"]["total"].as_u64() > Some(1500) && report["requests"]["failed"] == 0, "{report:#}");
     let page = std::fs::read_to_string(federation.report_file("report.html")).unwrap();
-    assert!(page.contains("<title>PASS: drill region=east") && page.matches("<svg").count() == 2);
+    assert!(page.contains("<title>PASS: drill region=east") && page.matches("<svg").count() == 3);
     assert_eq!(federation.policies().await, json!([]));
 }
 

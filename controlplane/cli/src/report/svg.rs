@@ -2,12 +2,16 @@
 //! style sheet by class, so that they follow its light and dark themes.
 
 use std::fmt::Write as _;
+use std::ops::Range;
 
 const WIDTH: f64 = 900.0;
 const LEFT: f64 = 58.0;
 const RIGHT: f64 = 12.0;
 const TOP: f64 = 22.0;
 const BOTTOM: f64 = 26.0;
+/// The height of a row of labels, and a generous width of one character.
+const ROW: f64 = 13.0;
+const CHARACTER: f64 = 7.5;
 
 /// A plot's frame: the time axis, the value axis and the marks.
 #[derive(Debug, Clone)]
@@ -36,10 +40,29 @@ impl Frame<'_> {
         bottom - (bottom - TOP) * (value / self.top).clamp(0.0, 1.0)
     }
 
+    /// The horizontal extent and the vertical offset of each mark's label. Of two that would overlap, the left one moves up,
+    /// so that no line crosses a label.
+    fn labels(&self) -> Vec<(Range<f64>, f64)> {
+        let mut placed: Vec<(Range<f64>, f64)> = Vec::new();
+        for (at, name) in self.marks.iter().rev() {
+            let (x, width) = (self.x(*at), 6.0 + CHARACTER * name.chars().count() as f64);
+            let span = if x + width > WIDTH { x - width..x } else { x..x + width };
+            let below = placed.iter().filter(|(other, _)| other.start < span.end && span.start < other.end);
+            let offset = below.map(|(_, offset)| offset - ROW).fold(0.0, f64::min);
+            placed.push((span, offset));
+        }
+        placed.reverse();
+        placed
+    }
+
     /// The whole plot around `content`.
     pub fn draw(&self, content: &str) -> String {
         let Self { title, height, .. } = self;
-        let mut svg = format!("<svg viewBox=\"0 0 {WIDTH} {height}\" role=\"img\"><title>{}</title>\n", escape(title));
+        let labels = self.labels();
+        let top = labels.iter().map(|(_, y)| *y).fold(0.0, f64::min);
+        let whole = height - top;
+        let mut svg =
+            format!("<svg viewBox=\"0 {top} {WIDTH} {whole}\" role=\"img\"><title>{}</title>\n", escape(title));
         for step in 0..=4 {
             let value = self.top * f64::from(step) / 4.0;
             let y = self.y(value);
@@ -66,16 +89,16 @@ impl Frame<'_> {
                 writeln!(svg, "<text class=\"axis\" x=\"{x:.1}\" y=\"{y:.1}\" text-anchor=\"middle\">{at} s</text>");
             at += every;
         }
-        for (at, name) in self.marks {
+        for ((at, name), (span, offset)) in self.marks.iter().zip(labels) {
             let x = self.x(*at);
-            let (anchor, label) = if x > WIDTH * 0.9 { ("end", x - 4.0) } else { ("start", x + 4.0) };
+            let (anchor, label) = if span.start < x { ("end", x - 4.0) } else { ("start", x + 4.0) };
             let _ = writeln!(
                 svg,
                 "<path class=\"mark\" d=\"M{x:.1} {:.1}V{:.1}\"/><text class=\"mark\" x=\"{label:.1}\" y=\"{:.1}\" \
                  text-anchor=\"{anchor}\">{}</text>",
-                TOP - 12.0,
+                TOP - 12.0 + offset,
                 height - BOTTOM,
-                TOP - 8.0,
+                TOP - 8.0 + offset,
                 escape(name),
             );
         }
@@ -166,6 +189,13 @@ pub fn escape(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_labels_of_close_marks_get_rows_of_their_own() {
+        let marks = [10.0, 11.0, 11.0, 60.0, 99.0, 100.0].map(|at| (at, "control-planes".to_owned()));
+        let frame = Frame { title: String::new(), height: 100.0, seconds: 100.0, top: 1.0, unit: "", marks: &marks };
+        assert_eq!(Vec::from_iter(frame.labels().iter().map(|(_, y)| -y / ROW)), [2.0, 1.0, 0.0, 0.0, 1.0, 0.0]);
+    }
 
     #[test]
     fn axes_end_at_round_figures() {

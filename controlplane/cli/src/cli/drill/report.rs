@@ -33,8 +33,6 @@ pub(super) struct Report {
     clients: [(); 0],
     aborted: Option<String>,
     destinations: Vec<Destination>,
-    #[serde(skip)]
-    scope: Scope,
 }
 
 /// Estimated from the reported rates.
@@ -114,7 +112,6 @@ impl Report {
             clients: [],
             aborted: run.abort.as_ref().map(|abort| abort.reason().to_owned()),
             destinations: names.into_iter().map(destination).collect(),
-            scope: scope.clone(),
         }
     }
 
@@ -182,16 +179,19 @@ impl Report {
             marks: &marks,
         };
 
-        let shares = Vec::from_iter(points.iter().map(|point| point.shares(|locality| group(&self.scope, locality))));
-        let names: BTreeSet<&String> = shares.iter().flat_map(BTreeMap::keys).collect();
-        let layers = Vec::from_iter(names.iter().enumerate().map(|(index, name)| {
-            let values = shares.iter().map(|shares| 100.0 * shares.get(*name).copied().unwrap_or_default());
-            (html::color(index), (*name).clone(), values.collect())
-        }));
-        page += "<h2>Traffic</h2>\n";
-        page += &html::legend(layers.iter().map(|(class, name, _)| (class.clone(), name.clone())));
-        let traffic = frame("Calls of all clusters, by destination", 200.0, 100.0, "%");
-        page += &html::figure(&traffic.title, &traffic.draw(&traffic.stacked(width.as_secs_f64(), &layers)));
+        let namers: [fn(&Locality) -> String; 2] = [|it| it.region.to_string(), Locality::to_string];
+        for (level, name_of) in ["region", "zone"].into_iter().zip(namers) {
+            let shares = Vec::from_iter(points.iter().map(|point| point.shares(name_of)));
+            let names: BTreeSet<&String> = shares.iter().flat_map(BTreeMap::keys).collect();
+            let layers = Vec::from_iter(names.iter().enumerate().map(|(index, name)| {
+                let values = shares.iter().map(|shares| 100.0 * shares.get(*name).copied().unwrap_or_default());
+                (html::color(index), (*name).clone(), values.collect())
+            }));
+            page += &format!("<h2>Traffic by {level}</h2>\n");
+            page += &html::legend(layers.iter().map(|(class, name, _)| (class.clone(), name.clone())));
+            let traffic = frame(&format!("Calls of all clusters, by destination {level}"), 200.0, 100.0, "%");
+            page += &html::figure(&traffic.title, &traffic.draw(&traffic.stacked(width.as_secs_f64(), &layers)));
+        }
 
         let failed = Vec::from_iter(points.iter().map(|point| point.failed_per_second));
         let errors = frame("Failed calls per second", 130.0, round_up(failed.iter().copied().fold(4.0, f64::max)), "");
