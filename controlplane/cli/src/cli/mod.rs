@@ -19,6 +19,7 @@ mod read;
 mod recovery;
 mod render;
 mod serve;
+mod services;
 mod topology_init;
 mod voters;
 mod what_if;
@@ -47,7 +48,7 @@ enum Command {
     /// List the connected xDS clients, and whether they ACKed or NACKed their configuration
     Clients(read::Read),
     /// List the services of all clusters
-    Services(read::Read),
+    Services(services::ListServices),
     /// List a service's endpoints, as far as this control plane has fetched them
     Endpoints(read::EndpointsOf),
     /// Show the load on a service that this control plane's clients reported in the last 10 seconds
@@ -105,7 +106,7 @@ impl Command {
             Self::Serve(serve) => serve.run(),
             Self::Status(read) => read.status(),
             Self::Clients(read) => read.clients(),
-            Self::Services(read) => read.services(),
+            Self::Services(services) => services.run(),
             Self::Endpoints(endpoints) => endpoints.run(),
             Self::Loads(loads) => loads.run(),
             Self::Explain(explain) => explain.run(),

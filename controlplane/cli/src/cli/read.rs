@@ -1,16 +1,17 @@
-//! The read-only commands: `status`, `clients`, `services`, `endpoints`, `loads` and `explain`.
+//! The read-only commands: `status`, `clients`, `endpoints`, `loads` and `explain`.
 
 use std::path::PathBuf;
 
 use anyhow::Context as _;
 use clap::Args;
 use portolan_server::admin::model::{
-    Clients, ClusterExplained, Endpoints, Explained, Extended, Loads, PlanBasis, ServiceTotals, Services, Status,
+    Clients, ClusterExplained, Endpoints, Explained, Extended, Loads, PlanBasis, Status,
 };
 use portolan_topology::names::ClusterName;
 use portolan_topology::policy::Scope;
 use portolan_xds::resources::target::Target;
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 
 use super::admin_client::{At, Parameters};
 use super::format::{self, Format, Output};
@@ -19,7 +20,7 @@ use super::{Failure, output, recovery, render};
 #[derive(Debug, Args)]
 pub(super) struct Read {
     #[command(flatten)]
-    at: At,
+    pub(super) at: At,
     #[command(flatten)]
     output: Output,
 }
@@ -32,16 +33,24 @@ impl Read {
         parameters: Parameters,
         table: fn(&T, bool) -> String,
     ) -> Result<(), Failure> {
-        let answer = self.at.get(path, parameters)?;
-        let read = |answer| {
-            let unexpected = || format!("{}: this version of portolan cannot parse the response", self.at);
-            serde_json::from_value(answer).with_context(unexpected)
-        };
+        self.print(self.at.get(path, parameters)?, table)
+    }
+
+    pub(super) fn parse<T: DeserializeOwned>(&self, answer: Value) -> anyhow::Result<T> {
+        let unexpected = || format!("{}: this version of portolan cannot parse the response", self.at);
+        serde_json::from_value(answer).with_context(unexpected)
+    }
+
+    pub(super) fn print<T: DeserializeOwned>(
+        &self,
+        answer: Value,
+        table: fn(&T, bool) -> String,
+    ) -> Result<(), Failure> {
         output::print(&match self.output.format {
             Format::Json => format::json(&answer),
             Format::Yaml => format::yaml(&answer)?,
-            Format::Table => table(&read(answer)?, false),
-            Format::Wide => table(&read(answer)?, true),
+            Format::Table => table(&self.parse(answer)?, false),
+            Format::Wide => table(&self.parse(answer)?, true),
         });
         Ok(())
     }
@@ -52,10 +61,6 @@ impl Read {
 
     pub(super) fn clients(&self) -> Result<(), Failure> {
         self.show::<Clients>("/api/v1/clients", Parameters::default(), render::clients)
-    }
-
-    pub(super) fn services(&self) -> Result<(), Failure> {
-        self.show::<Extended<Services, ServiceTotals>>("/api/v1/services", Parameters::default(), render::services)
     }
 }
 

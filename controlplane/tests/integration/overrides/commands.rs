@@ -153,3 +153,22 @@ async fn bad_input_is_explained_and_changes_nothing() {
     let (status, _, warning) = east.run("portolan drain zone=e2 --local --force").await;
     assert!(status == 0 && warning.contains("warning: the drain leaves a.shop"), "{warning}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn services_are_filtered_by_name_namespace_and_health() {
+    let (site, east) = east().await;
+    let lists = async |flags: &str| east.ok(&format!("portolan services {flags}")).await.contains("a.shop");
+    for (flags, expected) in
+        [("A.sh", true), ("cart", false), ("--in-namespace bank,shop", true), ("--in-namespace sho -o json", false)]
+    {
+        assert_eq!(lists(flags).await, expected, "{flags}");
+    }
+    for (ready, state) in [(2, "healthy"), (1, "degraded"), (0, "down")] {
+        site.write("east-a", &[("e1", "127.0.0.2", ready > 0), ("e2", "127.0.0.3", ready > 1)]);
+        until_json(&east.0, "/api/v1/services", state, |it| it["services"][0]["clusters"]["east-a"]["ready"] == ready)
+            .await;
+        for asked in ["healthy", "degraded", "down"] {
+            assert_eq!(lists(&format!("--health {asked}")).await, asked == state, "{state} is listed as {asked}");
+        }
+    }
+}
