@@ -179,7 +179,7 @@ test('three control planes', async (t) => {
 
   await t.test('an outage leads every page, and replaces the error ratio', async () => {
     await federation.nack('east', { id: 'caller', service: 'gone.shop', reason: 'test' });
-    await shows(page.locator('#outages'), /no_endpoints: gone\.shop does not exist/);
+    await shows(page.locator('#outages'), /for \d+ s ERROR no_endpoints: gone\.shop does not exist/);
     await shows(page.locator('.stats'), /Errors Outage/);
     await screenshot(page, 'outage');
     await page.goto(`${url}#/events`);

@@ -39,7 +39,7 @@ test('a region loss', async (t) => {
     await shows(cell(east, 'measured', local, 'cross-zone'), /^0%$/);
     await shows(cell(east, 'planned', 'euw1-b', 'euw1-b'), /^100% \d+ rps$/);
     await shows(east.locator('.stats'), /6 of 6/);
-    assert.deepEqual(await east.locator('.measured .from').allInnerTexts(), [local, 'us-east-1b/use1-a']);
+    await shows(east.locator('.measured .from'), new RegExp(`^${local} us-east-1b/use1-a`));
   });
 
   await phase('failed calls show as errors, and the loss as a 70/30 split', async () => {
@@ -54,7 +54,10 @@ test('a region loss', async (t) => {
       });
     }
     await east.getByLabel('Group by').selectOption('cluster');
-    await shows(panel(east, 'Needs attention'), /use1-b: no endpoint is ready/);
+    await shows(panel(east, 'Needs attention'), /for \d+ s use1-b: no endpoint is ready/);
+    // Another cluster shows the same calls, and counts them in its headline.
+    await shows(cell(west, 'measured', 'use1-a', 'cross-zone'), /^([5-9]\d|100)(\.\d)?%$/);
+    await shows(west.locator('.stats'), /Cross-zone [1-5]\d% measured/);
     await east.getByRole('link', { name: 'All events' }).click();
     await shows(panel(east, 'Events'), /shift .*checkout\.shop.* From us-east-1a\/use1-a: .*% → 0%/);
     await screenshot(east, 'shifts');
@@ -73,6 +76,7 @@ test('a region loss', async (t) => {
   await phase('another region reports the clusters as failed', async () => {
     for (const name of ['use1-a', 'use1-b']) await shows(cluster(west, name), /failed 0\/4 ready heard ([6-9]|\d\d) s ago/);
     await shows(panel(west, 'Needs attention'), /use1-a: no heartbeat/);
+    await shows(panel(west, 'Traffic'), /Reports from use1-a, use1-b are missing/);
     await shows(west.locator('.matrix thead'), /use1-a failed use1-b failed/);
     await west.emulateMedia({ colorScheme: 'light' });
     await screenshot(west, 'region-lost');

@@ -19,6 +19,7 @@ mod networks;
 mod run;
 mod summaries;
 pub mod topology_file;
+mod traffic;
 
 pub use config::ports::{Addresses, PortError};
 pub use run::{Running, StartError, run, start, start_with};

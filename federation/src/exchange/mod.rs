@@ -30,6 +30,9 @@ pub const MAX_RECORD: usize = 8000;
 /// The longest key of a record, in bytes.
 pub const MAX_RECORD_KEY: usize = 512;
 
+/// The topic of measured traffic. Like demand, it changes all the time, so it is written to disk less often.
+#[doc(hidden)]
+pub const TRAFFIC: &str = "traffic";
 /// Messages that may wait for the stream to the publisher.
 const OUTGOING: usize = 16;
 /// Messages of one topic that may wait for its receiver.

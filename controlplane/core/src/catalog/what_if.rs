@@ -2,6 +2,7 @@
 
 mod cases;
 mod clients;
+mod failover_demand;
 pub mod model;
 mod service;
 #[cfg(test)]
@@ -92,13 +93,7 @@ fn predict(
     is_dialed: impl Fn(&ServiceId) -> bool,
     cancelled: impl Fn() -> bool,
 ) -> Result<Prediction, Error> {
-    // Each cluster's local drains are applied to its own clients later.
-    let suspensions = present.controls.overrides.0.iter().filter(|it| !matches!(it.effect, Effect::Drain { .. }));
-    present.controls.overrides = Arc::new(Active(suspensions.cloned().collect()));
-    let mut overrides: BTreeMap<ClusterName, Active> = BTreeMap::new();
-    for listed in &context.overrides {
-        overrides.entry(listed.cluster.clone()).or_default().0.push(listed.spec.clone());
-    }
+    let overrides = take_local_drains(&mut present, context);
     let mut future = present.clone();
     if let Some(policy) = &question.policy {
         future.replace_policy(Some(policy.clone()));
@@ -145,6 +140,17 @@ fn predict(
         assumptions.push("Other clusters have the same routes as this one.".to_owned());
     }
     Ok(Prediction { cluster: inputs.cluster.clone(), assumptions, cases })
+}
+
+/// Removes the local drains from `planner`, and returns each cluster's overrides, which apply only to its own clients.
+fn take_local_drains(planner: &mut Planner, context: &Context) -> BTreeMap<ClusterName, Active> {
+    let suspensions = planner.controls.overrides.0.iter().filter(|it| !matches!(it.effect, Effect::Drain { .. }));
+    planner.controls.overrides = Arc::new(Active(suspensions.cloned().collect()));
+    let mut overrides: BTreeMap<ClusterName, Active> = BTreeMap::new();
+    for listed in &context.overrides {
+        overrides.entry(listed.cluster.clone()).or_default().0.push(listed.spec.clone());
+    }
+    overrides
 }
 
 fn services<'a>(inputs: &'a Inputs, question: &'a Question) -> BTreeSet<&'a ServiceId> {

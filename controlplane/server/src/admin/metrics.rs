@@ -1,5 +1,7 @@
 //! `/metrics`: the pipeline's metrics in Prometheus text format, collected at each scrape.
 
+mod traffic;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
@@ -96,13 +98,8 @@ impl Admin {
         metrics.extend(of_paths(&extension.paths));
         metrics.extend(of_xds(self.xds.counts(), self.xds.encodes()));
         metrics.extend(of_timings(self.xds.services().timings()));
-        let labels = |tier: &str, result: &str| vec![("tier", tier.to_owned()), ("result", result.to_owned())];
-        let requests = self.loads.traffic.counts().map(|(tier, result, calls)| (labels(tier, result), calls));
-        metrics.push(Metric {
-            name: "portolan_requests",
-            help: "Finished calls that this replica's clients reported, by how far they went",
-            values: Values::Counter(requests.collect()),
-        });
+        metrics.extend(traffic::of_calls(self.loads.traffic()));
+        metrics.push(traffic::of_failover(&self.failover_demand.latest()));
         let events = kind::ALL.map(|kind| (vec![("kind", kind.to_owned())], self.events.borrow().count(kind)));
         metrics.push(Metric {
             name: "portolan_events",

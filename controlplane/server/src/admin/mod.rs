@@ -9,6 +9,7 @@ mod dashboard;
 mod drain;
 mod drill;
 mod events;
+mod failover_demand;
 mod health;
 #[doc(hidden)]
 pub mod liveness;
@@ -33,12 +34,14 @@ pub mod words;
 use std::sync::Arc;
 
 use axum::Router;
+use futures::FutureExt as _;
 pub(crate) use health::health_router;
 use portolan_core::catalog::LiveCatalog;
 use portolan_core::gateway::conditions::Statuses;
 use portolan_core::overrides::Overrides;
 use portolan_core::policy::PolicyService;
 use portolan_core::readiness::Readiness;
+use portolan_core::tasks;
 use portolan_federation::Federation;
 use portolan_federation::tls::{Credentials, Refusals};
 use portolan_kube::kube::api::mirror::Forbidden;
@@ -50,6 +53,8 @@ use portolan_xds::xds::server::XdsServer;
 pub(crate) use problems::outages::Outages;
 use tokio::sync::watch;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 pub(crate) use totals::Totals;
 
 use crate::admin::liveness::Liveness;
@@ -89,7 +94,19 @@ pub(crate) struct Admin {
     pub(crate) outages: Outages,
     pub(crate) events: watch::Receiver<History>,
     pub(crate) totals: Totals,
+    pub(crate) failover_demand: failover_demand::FailoverDemand,
+    pub(crate) recorded: dashboard::Recorded,
     pub(crate) xds_refusals: Arc<Refusals>,
+}
+
+/// Starts the tasks that prepare what the routes report.
+pub(crate) fn start_tasks(admin: &Arc<Admin>, shutdown: &CancellationToken) -> [AbortOnDropHandle<()>; 2] {
+    let until_shutdown = |task| shutdown.clone().run_until_cancelled_owned(task).map(drop);
+    [
+        tasks::spawn("dashboard recorder", until_shutdown(dashboard::record(admin.clone()).boxed())),
+        // In a very large federation a pass can outlast the limit for stalls, but it blocks no other task.
+        tasks::spawn_file_reader("failover demand", until_shutdown(failover_demand::run(admin.clone()).boxed())),
+    ]
 }
 
 /// The routes of the admin port.

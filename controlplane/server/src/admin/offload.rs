@@ -26,7 +26,7 @@ async fn handle(State(reads): State<Arc<Mutex<()>>>, request: Request, next: Nex
 
 /// Runs `future` while another thread takes over the worker's tasks. It holds one of the `turns` only while it computes,
 /// so a long poll delays no other request.
-async fn offload<F: Future>(turns: Option<&Mutex<()>>, future: F) -> F::Output {
+pub(super) async fn offload<F: Future>(turns: Option<&Mutex<()>>, future: F) -> F::Output {
     // A program that embeds the control plane may have no other thread.
     if Handle::current().runtime_flavor() != RuntimeFlavor::MultiThread {
         return future.await;

@@ -103,12 +103,16 @@ impl Admin {
             (policy, notes) = self.policy.preview(file, text, &topology)?;
             question.policy = Some(Arc::new(policy));
         }
-        let local = self.catalog.with_inputs(|inputs| inputs.local.clone());
-        let exported = self.policy.exports.borrow().of(&local);
-        let context = Context { exported, overrides: self.overrides.list() };
+        let context = self.what_if_context();
         let mut prediction = self.catalog.what_if(&question, &context, || cancel.is_cancelled()).map_err(refusal)?;
         prediction.assumptions.extend(notes);
         serde_json::to_vec(&prediction).map_err(Refusal::invalid)
+    }
+
+    pub(super) fn what_if_context(&self) -> Context {
+        let local = self.catalog.with_inputs(|inputs| inputs.local.clone());
+        let exported = self.policy.exports.borrow().of(&local);
+        Context { exported, overrides: self.overrides.list() }
     }
 }
 

@@ -79,6 +79,8 @@ pub(super) async fn start(
         ),
         events: pipeline.events.clone(),
         totals: admin::Totals::default(),
+        failover_demand: Default::default(),
+        recorded: Default::default(),
         xds_refusals: refusals.clone(),
     });
     let (known, counters) = (known::to(catalog.clone()), xds.counters().clone());
@@ -94,8 +96,9 @@ pub(super) async fn start(
     let mut servers = vec![
         serve_xds(&xds_services.with_tokens(tokens), listeners.xds.0, rule, refusals.clone(), shutdown),
         serve_http("admin server", admin_listener, admin_router, shutdown),
-        serve_http("metrics server", listeners.metrics.0, admin::health_router(admin), shutdown),
+        serve_http("metrics server", listeners.metrics.0, admin::health_router(admin.clone()), shutdown),
     ];
+    servers.extend(admin::start_tasks(&admin, shutdown));
     if let Some((listener, _)) = listeners.plaintext {
         let only = Only { listener, from: listeners.plaintext_from, refusals: refusals.clone() };
         servers.push(serve_xds(&xds_services, Box::new(only), Rule::Plain, refusals, shutdown));

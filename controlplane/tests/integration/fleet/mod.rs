@@ -12,6 +12,7 @@ mod feedback;
 mod lease;
 mod outages;
 mod replicas;
+mod traffic;
 mod world;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -21,7 +21,7 @@ use portolan_topology::topology::Topology;
 use tokio::time::Instant;
 
 use super::feed::{Caller, Input};
-use super::traffic::Traffic;
+use super::traffic::{self, Counter, Traffic};
 use super::window::{WINDOW, Window};
 use crate::resources::name::ResourceName;
 use crate::xds_common::budget::{Account, Charge};
@@ -183,8 +183,6 @@ pub struct LoadStore {
     reports: AtomicU64,
     dropped: AtomicU64,
     invalid: AtomicU64,
-    #[doc(hidden)]
-    pub traffic: Traffic,
 }
 
 // `UnwindSafe` is part of the public API. `Charge` prevents the auto impl, but only releases its bytes on drop.
@@ -195,6 +193,7 @@ pub(super) struct State {
     series: BTreeMap<SeriesKey, Series>,
     /// The limits on series do not apply to this, so that a full store does not stop path health.
     pub(super) input: Input,
+    traffic: Traffic,
 }
 
 #[derive(Debug)]
@@ -204,6 +203,8 @@ struct Series {
     counts: Window<Counts>,
     metrics: BTreeMap<String, (Window<MetricSum>, Charge)>,
     in_progress: u64,
+    /// `None` for a single endpoint, whose calls count in its locality.
+    counter: Option<Arc<Counter>>,
     /// The last second with a report.
     last: u64,
     /// [`Reporter::until`] of the client that reported last.
@@ -230,7 +231,6 @@ impl Default for LoadStore {
             reports: AtomicU64::default(),
             dropped: AtomicU64::default(),
             invalid: AtomicU64::default(),
-            traffic: Traffic::default(),
         }
     }
 }
@@ -270,11 +270,27 @@ impl LoadStore {
         by_cluster(localities.map(|((key, _), series)| (key, series.requests(now))))
     }
 
+    /// Passes the load of each locality to `visit`, with the service that was dialed if a route led there. Reports wait meanwhile.
+    #[doc(hidden)]
+    pub fn visit(&self, mut visit: impl FnMut(&LoadKey, Option<&ServiceId>, &Load)) {
+        let (state, now) = self.current();
+        for ((key, dialed), series) in state.series.iter().filter(|((key, _), _)| key.endpoint.is_none()) {
+            visit(key, dialed.as_ref(), &series.requests(now));
+        }
+    }
+
+    /// The calls since the start.
+    #[doc(hidden)]
+    pub fn traffic(&self) -> traffic::Counts {
+        self.state.lock().traffic.counts()
+    }
+
     /// The state without its expired series, and the current second.
     fn current(&self) -> (MutexGuard<'_, State>, u64) {
         let mut state = self.state.lock();
         let now = self.now();
         state.series.retain(|_, series| !series.is_silent(now));
+        state.traffic.expire(now);
         (state, now)
     }
 
@@ -386,7 +402,7 @@ impl Reporter {
         let (store, now) = (&self.store, self.store.now());
         for (key, open) in std::mem::take(&mut self.in_progress) {
             if let Some(series) = state.series.get_mut(&key) {
-                series.in_progress = series.in_progress.saturating_sub(open);
+                series.set_open(series.in_progress.saturating_sub(open));
             }
         }
         for (key, report, interval) in reports {
@@ -395,28 +411,31 @@ impl Reporter {
             }
             let covered = interval.as_secs_f64().round() as u64;
             self.since = self.since.min(now - covered.clamp(1, WINDOW.as_secs()));
-            let LoadKey { source, upstream, endpoint, .. } = &key.0;
-            if endpoint.is_none() {
-                store.traffic.add(source, upstream, report.succeeded, report.failed);
-            }
+            let LoadKey { service, source, upstream, endpoint } = &key.0;
             let part = if endpoint.is_some() { ENDPOINTS_PART } else { 1 };
             let is_full = state.series.len() >= MAX_SERIES / part || Arc::strong_count(&self.begun) > MAX_BY_ONE / part;
-            let series = match state.series.entry(key.clone()) {
+            let entry = state.series.entry(key.clone());
+            let counter = match &entry {
+                Entry::Occupied(known) => known.get().counter.clone(),
+                Entry::Vacant(_) => endpoint.is_none().then(|| state.traffic.counter(service, source, upstream)),
+            };
+            counter.iter().for_each(|counter| state.traffic.add(counter, [report.succeeded, report.failed], now));
+            let series = match entry {
                 Entry::Occupied(known) => known.into_mut(),
                 Entry::Vacant(new) => {
                     let Some(charge) = self.account.charge_spare(SERIES_BYTES).filter(|_| !is_full) else {
                         store.drop_one();
                         continue;
                     };
-                    new.insert(Series::new(now, self, charge))
+                    new.insert(Series::new(now, self, counter, charge))
                 }
             };
             store.reports.fetch_add(1, Ordering::Relaxed);
             if report.in_progress > 0 {
                 // Several xDS clusters can map to one service, such as two of its ports.
-                for sum in [self.in_progress.entry(key).or_default(), &mut series.in_progress] {
-                    *sum = sum.saturating_add(report.in_progress);
-                }
+                let own = self.in_progress.entry(key).or_default();
+                *own = own.saturating_add(report.in_progress);
+                series.set_open(series.in_progress.saturating_add(report.in_progress));
             }
             if series.add(now, report, interval, self) > 0 {
                 store.drop_one();
@@ -437,10 +456,15 @@ impl Drop for Reporter {
 }
 
 impl Series {
-    fn new(now: u64, client: &Reporter, charge: Charge) -> Self {
+    fn new(now: u64, client: &Reporter, counter: Option<Arc<Counter>>, charge: Charge) -> Self {
         let (counts, metrics) = (Window::default(), BTreeMap::new());
         let (until, begun) = (client.until.clone(), client.begun.clone());
-        Self { since: now, counts, metrics, in_progress: 0, last: now, until, _begun: begun, _charge: charge }
+        Self { since: now, counts, metrics, in_progress: 0, counter, last: now, until, _begun: begun, _charge: charge }
+    }
+
+    fn set_open(&mut self, calls: u64) {
+        self.counter.iter().for_each(|counter| counter.replace_open(self.in_progress, calls));
+        self.in_progress = calls;
     }
 
     /// Adds a report. Returns how many of its metrics were dropped for lack of room.

@@ -22,7 +22,11 @@ type Unsaved = Option<BTreeMap<Key, Bytes>>;
 
 /// The inventory is a hash over the other values, so it changes with demand.
 fn is_only_demand(unsaved: &Unsaved) -> bool {
-    unsaved.as_ref().is_some_and(|new| new.keys().all(|key| matches!(key, Key::Demand(..) | Key::Inventory)))
+    let is_demand = |key: &Key| match key {
+        Key::Record(topic, _) => &**topic == crate::exchange::TRAFFIC,
+        _ => matches!(key, Key::Demand(..) | Key::Inventory),
+    };
+    unsaved.as_ref().is_some_and(|new| new.keys().all(is_demand))
 }
 
 /// Removes the changes that are to be written now.

@@ -15,6 +15,7 @@ use portolan_topology::view::Liveness;
 
 use super::cases::{Change, contains, cover};
 use super::clients::{Availability, Backend, Clients};
+use super::failover_demand::{assume_scaled, end_own_drains};
 use super::model::{Figures, Flow, LostDemand, Outcome, Row, ServicePrediction, Summary};
 use crate::catalog::PlanKey;
 use crate::catalog::assemble::Waiting;
@@ -76,11 +77,7 @@ impl<'a> Service<'a> {
             let PortRef::Number(port) = leg.query.port else { return None };
             let client = topology.locality(cluster, None)?;
             let key = PlanKey { service: leg.query.service.clone(), port, scope: leg.query.scope, client };
-            let mut prepared =
-                planner.prepare_via(&key, leg.routed.as_ref().map(|it| &it.dialed), now, Waiting::Counted);
-            let view = &mut prepared.assembled.view;
-            view.demand.retain(|source, _| view.liveness.get(&source.cluster) != Some(&Liveness::Failed));
-            Some((prepared, port))
+            Some((planner.prepare_via(&key, leg.routed.as_ref().map(|it| &it.dialed), now, Waiting::Counted), port))
         };
         let (id, stable, (mut prepared, port)) = (&leg.query.service, leg.stable(), prepare(leg)?);
         let partners = stable.iter().chain(legs.canaries_of(leg)).filter_map(|leg| Some(prepare(leg)?.0)).collect();
@@ -164,6 +161,23 @@ impl<'a> Service<'a> {
         Evaluation { summary, localities, flows, clients }
     }
 
+    /// The most requests per second that this cluster gets: now, or after one of `losses`, once all clusters have scaled.
+    pub(super) fn most_received(mut self, losses: &[Scope]) -> f64 {
+        let (own, topology) = (self.cluster, self.topology);
+        self.partners.iter_mut().chain([&mut self.prepared]).for_each(|it| assume_scaled(it, own, topology));
+        self.exceptions.iter_mut().for_each(|(_, drains)| end_own_drains(drains, own, topology));
+        let (view, partners) = (self.prepared.assembled.view.clone(), self.partners.clone());
+        let views = || partners.iter().map(|it| &it.assembled.view).chain([&view]);
+        let losses =
+            losses.iter().filter(|loss| views().flat_map(|it| it.localities.keys()).any(|it| loss.contains(it)));
+        let received = losses.map(|loss| vec![loss.clone()]).chain([Vec::new()]).map(|lose| {
+            (self.prepared.assembled.view, self.partners) = (view.clone(), partners.clone());
+            self.apply(&Change { lose, ..Change::default() });
+            self.flows().0.iter().filter(|(_, to, _)| to.cluster == *own).map(|(.., rate)| rate).sum()
+        });
+        received.fold(0.0, f64::max)
+    }
+
     fn clients(&self, change: &Change) -> Clients {
         let backend = |prepared, private: bool| Backend { prepared, private_in: private.then_some(self.cluster) };
         let own = backend(&self.prepared, self.private);
@@ -176,6 +190,7 @@ impl<'a> Service<'a> {
     fn apply(&mut self, change: &Change) {
         for Prepared { assembled, local_demand, policy, .. } in self.partners.iter_mut().chain([&mut self.prepared]) {
             let view = &mut assembled.view;
+            view.demand.retain(|source, _| view.liveness.get(&source.cluster) != Some(&Liveness::Failed));
             for (_, state) in view.localities.iter_mut().filter(|(locality, _)| contains(&change.lose, locality)) {
                 state.recount(EndpointCounts { total: state.endpoints.total, ..EndpointCounts::default() });
             }

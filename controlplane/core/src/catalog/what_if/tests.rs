@@ -369,3 +369,21 @@ fn the_worst_called_port_represents_the_service() {
     let cart = only(ask(&world, &lose(&["region=east"])));
     assert_eq!((cart.port, cart.after.outcome), (90, Outcome::NoEndpoints));
 }
+
+#[test]
+fn failover_demand_is_that_after_the_worst_loss_whatever_the_pods_can_serve() {
+    let demand = |world: &World, exported| {
+        let context = Context { exported, overrides: Vec::new() };
+        failover_demand::of_all(world.core.planner.clone(), world.now, &context, |_| false)[&service(SERVICE)].round()
+    };
+    for capacity in [None, Some(10), Some(1000)] {
+        let mut world = world(capacity);
+        assert_eq!(demand(&world, world.inputs.local.clone()), 300.0);
+        let private = LocalServices { synced: true, services: BTreeMap::new() };
+        assert_eq!(demand(&world, Arc::new(private)), 200.0, "other clusters cannot call it");
+        world.local(SERVICE, &[]);
+        assert_eq!(demand(&world, world.inputs.local.clone()), 300.0, "it is scaled to zero");
+        world.update_remote("west-a", |west| west.liveness = Liveness::Failed);
+        assert_eq!(demand(&world, world.inputs.local.clone()), 300.0, "the failure must not scale it down");
+    }
+}

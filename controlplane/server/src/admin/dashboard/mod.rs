@@ -5,8 +5,10 @@
 
 mod cache;
 mod files;
+mod incidents;
 mod lists;
 mod overview;
+mod recorder;
 mod traffic;
 
 use std::sync::Arc;
@@ -21,6 +23,7 @@ use serde_json::{Value, json};
 
 use self::cache::Cache;
 use self::lists::{Row, Search};
+pub(crate) use self::recorder::{Recorded, record};
 use super::model::{Explained, Extended, PlanBasis};
 use super::routes::{BackendShown, RuleShown};
 use super::words::plan::{because, because_of_path, caveats, tier};
@@ -50,7 +53,7 @@ pub(super) fn router(admin: Arc<Admin>) -> Router {
     }
     let dashboard = Dashboard {
         overview: cache(&admin, SUMMARY_AGE, overview::of),
-        measured: cache(&admin, SUMMARY_AGE, |admin| traffic::measured(&admin.loads.snapshot())),
+        measured: cache(&admin, SUMMARY_AGE, traffic::of_federation),
         planned: cache(&admin, SUMMARY_AGE, traffic::planned),
         services: cache(&admin, LIST_AGE, |admin| {
             lists::services(&admin.services(), &admin.catalog.with_inputs(lists::failed_clusters))
@@ -108,6 +111,7 @@ async fn explain(State(dashboard): Shared, service: Path<String>, from: Query<ap
         "rules": Vec::from_iter(extension.rules.iter().map(rule)),
         "flows": if is_routed { traffic::of_routes(admin, &base.service) } else { traffic::of_loads(&extension.loads) },
         "measured": traffic::measured(&admin.loads.snapshot_of(&base.service))["flows"],
+        "graphs": admin.recorded.graphs(&base.service),
         "notes": caveats(&Explained { routes: if is_routed { 0 } else { base.routes }, ..base.clone() }, &extension),
     })))
 }

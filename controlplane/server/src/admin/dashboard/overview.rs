@@ -1,28 +1,27 @@
 //! The overview of clusters and problems. Its size does not grow with the number of services.
 
-use portolan_federation::clock;
-use portolan_topology::policy::DrainSpec;
-use portolan_topology::policy::model::PolicyObject;
 use serde_json::{Value, json};
 
+use super::incidents;
 use crate::admin::model::Extended;
 use crate::admin::problems::NO_ENDPOINTS;
+use crate::admin::words::status::{Note, all_notes};
 use crate::admin::{Admin, words};
 
 /// The maximum number of problems listed.
 const MAX_PROBLEMS: usize = 200;
 
 pub(super) fn of(admin: &Admin) -> Value {
-    let Extended { base: status, extension } = admin.status();
-    let (topology, policy) = admin.catalog.with_inputs(|inputs| (inputs.topology.clone(), inputs.policy.clone()));
-    let now = clock::now();
-    let objects = policy.iter().flat_map(|policy| policy.objects.values());
-    let drains = objects.filter_map(|stored| match &stored.object {
-        PolicyObject::Drain(drain) => Some(&drain.spec),
-        PolicyObject::TrafficPolicy(_) => None,
-    });
-    let begun = |spec: &&DrainSpec| spec.start_time.is_none_or(|start| start <= now);
-    let drains: Vec<_> = drains.filter(begun).filter(|spec| spec.end_time.is_none_or(|end| now < end)).collect();
+    let status = admin.status();
+    let [outages, current] = incidents::current(admin, &status);
+    let Extended { base: status, mut extension } = status;
+    let problems = truncated(all_notes(&status, &extension, false));
+    // Of the notes about services, these are incidents.
+    for (service, outflow) in admin.feedback.outflows.borrow().iter() {
+        extension.service_notes.get_mut(service).into_iter().for_each(|notes| notes.retain(|note| note != outflow));
+    }
+    let advice = truncated(all_notes(&status, &extension, false).into_iter().filter(|note| note.is_advice).collect());
+    let (topology, drains) = (admin.topology.borrow().clone(), incidents::drains(admin));
     let clusters = status.clusters.iter().map(|cluster| {
         let localities = cluster.zones.iter().filter_map(|zone| topology.locality(&cluster.name, Some(zone)));
         let localities: Vec<_> = localities.collect();
@@ -39,11 +38,6 @@ pub(super) fn of(admin: &Admin) -> Value {
             "drains": Vec::from_iter(drains.map(|spec| spec.scope.to_string())),
         })
     });
-    let mut problems = words::status::problems(&status, &extension, false);
-    if problems.len() > MAX_PROBLEMS {
-        let more = problems.split_off(MAX_PROBLEMS).len();
-        problems.push(format!("{more} more. Next: portolan status"));
-    }
     json!({
         "cluster": status.cluster,
         "node": status.node,
@@ -56,8 +50,18 @@ pub(super) fn of(admin: &Admin) -> Value {
         "noQuorum": extension.no_quorum,
         "clients": status.clients,
         "clientsRefusing": status.clients_refusing,
-        "outages": words::status::outages(&extension, false),
+        "outages": incidents::json(&outages),
+        "problems": Vec::from_iter(problems.iter().map(|note| &note.text)),
         "noEndpoints": extension.problems.iter().any(|problem| problem.kind == NO_ENDPOINTS.name),
-        "problems": problems,
+        "incidents": incidents::json(&truncated(current)),
+        "advice": Vec::from_iter(advice.iter().map(|note| &note.text)),
     })
+}
+
+fn truncated(mut notes: Vec<Note>) -> Vec<Note> {
+    if notes.len() > MAX_PROBLEMS {
+        let more = notes.split_off(MAX_PROBLEMS).len();
+        notes.push(Note::incident(format!("{more} more. Next: portolan status")));
+    }
+    notes
 }

@@ -1,63 +1,31 @@
 //! The flows of the traffic matrix. Measured and planned figures are never added together.
 
-use std::collections::BTreeMap;
-
-use portolan_topology::names::{ClusterName, Locality, ServiceId};
+use portolan_topology::names::{Locality, ServiceId};
 use portolan_topology::plan::Load;
+use portolan_topology::view::Liveness;
 use portolan_xds::lrs::store::LoadSnapshot;
 use serde_json::{Value, json};
 
 use crate::admin::Admin;
+use crate::traffic::flows::{Flow, Flows};
 
 /// The maximum number of services planned for one matrix.
 const MAX_SERVICES: usize = 250;
 
-/// Totals by source and destination cluster.
-#[derive(Default)]
-struct Flows<'a>(BTreeMap<(String, &'a ClusterName), Flow>);
-
-#[derive(Default)]
-struct Flow {
-    rate: f64,
-    /// The part of `rate` whose source and destination zones are both known.
-    zoned: f64,
-    cross_zone: f64,
-    succeeded: u64,
-    failed: u64,
-}
-
-impl<'a> Flows<'a> {
-    /// Adds `rate` requests per second to the row `name`.
-    fn add(&mut self, name: String, source: &Locality, destination: &'a Locality, rate: f64) -> &mut Flow {
-        let flow = self.0.entry((name, &destination.cluster)).or_default();
-        flow.rate += rate;
-        let other_region = source.region != destination.region;
-        if other_region || (source.zone.is_some() && destination.zone.is_some()) {
-            flow.zoned += rate;
-            flow.cross_zone += if other_region || source.zone != destination.zone { rate } else { 0.0 };
-        }
-        flow
-    }
-
-    fn json(self) -> Value {
-        let flows = self.0.into_iter().map(|((source, destination), flow)| {
-            let Flow { rate, zoned, cross_zone, succeeded, failed } = flow;
-            json!({
-                "source": source, "destination": destination, "rate": rate, "zoned": zoned, "crossZone": cross_zone,
-                "succeeded": succeeded, "failed": failed,
-            })
-        });
-        flows.collect()
-    }
+/// The flows that the clients of all clusters reported, and the clusters whose calls are missing in whole or in part.
+pub(super) fn of_federation(admin: &Admin) -> Value {
+    let clusters = admin.summary().base.clusters;
+    let fresh = clusters.iter().filter(|it| !it.own && it.state == Liveness::Fresh).map(|it| it.name.clone());
+    let (flows, complete) = super::recorder::meter(admin).federation(&Vec::from_iter(fresh));
+    let unmeasured = clusters.iter().map(|it| &it.name).filter(|name| !complete.contains(*name));
+    json!({"flows": flows.json(), "unmeasured": Vec::from_iter(unmeasured)})
 }
 
 /// The flows that this replica's clients reported, by client locality.
 pub(super) fn measured(snapshot: &LoadSnapshot) -> Value {
     let mut flows = Flows::default();
     for (key, load) in &snapshot.loads {
-        let flow = flows.add(key.source.to_string(), &key.source, &key.upstream, load.issued_per_second);
-        flow.succeeded = flow.succeeded.saturating_add(load.succeeded);
-        flow.failed = flow.failed.saturating_add(load.failed);
+        flows.add(key.source.to_string(), &key.upstream.cluster, Flow::measured(&key.source, &key.upstream, load));
     }
     json!({"flows": flows.json()})
 }
@@ -87,7 +55,7 @@ pub(super) fn of_loads(loads: &[Load]) -> Value {
 fn by_cluster<'a>(rates: impl Iterator<Item = (&'a Locality, &'a Locality, f64)>) -> Value {
     let mut flows = Flows::default();
     for (source, destination, rate) in rates {
-        flows.add(source.cluster.to_string(), source, destination, rate);
+        flows.add(source.cluster.to_string(), &destination.cluster, Flow::planned(source, destination, rate));
     }
     flows.json()
 }

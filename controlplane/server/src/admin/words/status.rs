@@ -36,12 +36,41 @@ fn is_outage(problem: &Problem) -> bool {
     [NO_ENDPOINTS.name, ERRORS_RISING.name].contains(&problem.kind.as_str())
 }
 
+/// A sentence about something that needs attention.
+#[derive(Debug)]
+pub(crate) struct Note {
+    pub(crate) text: String,
+    /// Whether it is about configuration, and not about something that is going wrong now.
+    pub(crate) is_advice: bool,
+    /// For how long it has been so, if its source knows.
+    pub(crate) for_ms: Option<u64>,
+}
+
+impl Note {
+    pub(crate) fn incident(text: String) -> Self {
+        Self::lasting(text, None)
+    }
+
+    fn lasting(text: String, for_ms: Option<u64>) -> Self {
+        Self { text, is_advice: false, for_ms }
+    }
+
+    fn advice(text: String) -> Self {
+        Self { text, is_advice: true, for_ms: None }
+    }
+}
+
 /// Everything but [`outages`] that needs attention, one sentence each. Long lists are truncated unless `wide` is set.
 pub fn problems(status: &Status, extension: &Extension, wide: bool) -> Vec<String> {
-    let overrides = extension.overrides.iter().map(|it| format!("local override in {it}"));
+    all_notes(status, extension, wide).into_iter().map(|note| note.text).collect()
+}
+
+pub(crate) fn all_notes(status: &Status, extension: &Extension, wide: bool) -> Vec<Note> {
+    let overrides = extension.overrides.iter().map(|it| Note::incident(format!("local override in {it}")));
     let listed = extension.problems.iter().filter(|it| !is_outage(it));
-    let problems = listed.map(problem).chain(path_notes(extension, wide)).chain(overrides);
-    problems.chain(notes(status, extension)).chain(service_notes(extension, wide)).collect()
+    let listed = listed.map(|it| Note { is_advice: it.severity == Severity::Warning, ..Note::incident(problem(it)) });
+    let problems = listed.chain(path_notes(extension, wide)).chain(overrides).chain(notes(status, extension));
+    problems.chain(service_notes(extension, wide).into_iter().map(Note::advice)).collect()
 }
 
 fn problem(Problem { kind, severity, message, fix }: &Problem) -> String {
@@ -52,20 +81,22 @@ fn problem(Problem { kind, severity, message, fix }: &Problem) -> String {
     format!("{severity} {kind}: {message}. Fix: {fix}")
 }
 
-fn path_notes(Extension { paths, .. }: &Extension, wide: bool) -> Vec<String> {
+fn path_notes(Extension { paths, .. }: &Extension, wide: bool) -> Vec<Note> {
     let mut zones: BTreeMap<_, (&PathShown, BTreeSet<_>)> = BTreeMap::new();
     for path in paths.iter().filter(|path| path.status.zone_wide) {
         zones.entry(&path.status.destination).or_insert((path, BTreeSet::new())).1.insert(&path.service);
     }
     let zone = |(zone, (path, services)): (_, (&PathShown, BTreeSet<_>))| {
-        format!("zone {zone} is {}; services affected: {}", path.verdict(), services.len())
+        let text = format!("zone {zone} is {}; services affected: {}", path.verdict(), services.len());
+        Note::lasting(text, Some(path.status.for_ms))
     };
     let paths: Vec<_> = paths.iter().filter(|path| wide || !path.status.zone_wide).collect();
     let listed = if wide { paths.len() } else { paths.len().min(MAX_PATHS) };
-    let mut notes: Vec<String> = zones.into_iter().map(zone).collect();
-    notes.extend(paths[..listed].iter().map(ToString::to_string));
+    let mut notes: Vec<Note> = zones.into_iter().map(zone).collect();
+    notes.extend(paths[..listed].iter().map(|path| Note::lasting(path.to_string(), Some(path.status.for_ms))));
     if listed < paths.len() {
-        notes.push(format!("{} more paths are not healthy. Next: portolan status -o wide", paths.len() - listed));
+        let more = paths.len() - listed;
+        notes.push(Note::incident(format!("{more} more paths are not healthy. Next: portolan status -o wide")));
     }
     notes
 }
@@ -128,11 +159,14 @@ fn node_notes(nodes: &[NodeShown]) -> Vec<String> {
 }
 
 /// Warnings about clusters, replicas, the topology, the source, clients and policy.
-fn notes(status: &Status, extension: &Extension) -> Vec<String> {
+fn notes(status: &Status, extension: &Extension) -> Vec<Note> {
     let mut notes = Vec::new();
     for cluster in status.clusters.iter().filter(|cluster| !cluster.own) {
         if let Some(used) = not_fresh(cluster, extension) {
-            notes.push(format!("{}: {used}. Next: portolan explain cluster={}", cluster.name, cluster.name));
+            notes.push(Note::lasting(
+                format!("{}: {used}. Next: portolan explain cluster={}", cluster.name, cluster.name),
+                cluster.heard_ms,
+            ));
         }
         // A cluster without heartbeats was reported above, so report failed connections only for a fresh one.
         let unreachable = status.unreachable.get(&cluster.name).filter(|it| it.seconds >= RESTARTS);
@@ -140,16 +174,16 @@ fn notes(status: &Status, extension: &Extension) -> Vec<String> {
             let since = age(it.seconds.saturating_mul(1_000));
             let tunnel = extension.tunnels.get(&cluster.name);
             let lists = tunnel.map_or("are not updated".to_owned(), |via| format!("come through {via}"));
-            notes.push(format!(
+            notes.push(Note::incident(format!(
                 "{}: heartbeats arrive, but {} has been unreachable for {since}, so its endpoint lists {lists}: \
                  {}. Check its controlPlane.address in the topology, and that firewalls allow connections from this cluster",
                 cluster.name,
                 it.address,
                 first_line(&it.why)
-            ));
+            )));
         }
         if cluster.topology.as_ref().is_some_and(|theirs| *theirs != status.topology.hash) {
-            notes.push(format!("{}: its topology differs from the local one", cluster.name));
+            notes.push(Note::advice(format!("{}: its topology differs from the local one", cluster.name)));
         }
     }
     for cluster in &status.clusters {
@@ -158,80 +192,106 @@ fn notes(status: &Status, extension: &Extension) -> Vec<String> {
         if let Some(refusing) = cluster.nacked.filter(|refusing| *refusing > here) {
             // Each replica lists only its own clients.
             let whose = if cluster.own { "--pod" } else { "--context" };
-            notes.push(format!(
+            notes.push(Note::incident(format!(
                 "{}: {refusing} of its clients NACKed their configuration. Next: portolan clients {whose} NAME",
                 cluster.name
-            ));
+            )));
         }
     }
-    notes.extend(node_notes(&status.nodes));
+    notes.extend(node_notes(&status.nodes).into_iter().map(Note::incident));
     for task in &status.not_ready {
-        notes.push(format!("not ready: {task}"));
+        notes.push(Note::incident(format!("not ready: {task}")));
     }
     let topology = &status.topology.file;
-    notes.extend(topology.error.iter().map(|error| {
-        format!("the topology file was rejected, and the previous version remains in effect: {}", first_line(error))
-    }));
-    notes.extend(topology.warnings.iter().map(|warning| first_line(warning).to_owned()));
-    notes.extend(status.source_silent_seconds.map(|seconds| {
-        let silence = age(seconds.saturating_mul(1_000));
-        format!("{}: fully or partly unreachable for {silence}; serving the last known state", status.source.source)
-    }));
-    notes.extend(status.source_remembered_seconds.map(|seconds| {
-        let saved = age(seconds.saturating_mul(1_000));
-        let source = &status.source.source;
-        format!("{source}: not synced since the restart; serving the state saved {saved} ago")
-    }));
+    notes.extend(
+        topology
+            .error
+            .iter()
+            .map(|error| {
+                format!(
+                    "the topology file was rejected, and the previous version remains in effect: {}",
+                    first_line(error)
+                )
+            })
+            .map(Note::incident),
+    );
+    notes.extend(topology.warnings.iter().map(|warning| first_line(warning).to_owned()).map(Note::advice));
+    notes.extend(
+        status
+            .source_silent_seconds
+            .map(|seconds| {
+                let silence = age(seconds.saturating_mul(1_000));
+                format!(
+                    "{}: fully or partly unreachable for {silence}; serving the last known state",
+                    status.source.source
+                )
+            })
+            .map(Note::incident),
+    );
+    notes.extend(
+        status
+            .source_remembered_seconds
+            .map(|seconds| {
+                let saved = age(seconds.saturating_mul(1_000));
+                let source = &status.source.source;
+                format!("{source}: not synced since the restart; serving the state saved {saved} ago")
+            })
+            .map(Note::incident),
+    );
     notes.extend(
         status
             .source
             .errors
             .values()
-            .map(|error| format!("{}; its last valid content remains in effect", first_line(error))),
+            .map(|error| format!("{}; its last valid content remains in effect", first_line(error)))
+            .map(Note::incident),
     );
     for (file, warnings) in &status.source.warnings {
         // Indented lines are excerpts.
         for warning in warnings.lines().filter(|line| !line.starts_with(' ')) {
             let has_file = warning.strip_prefix(file.as_str()).is_some_and(|rest| rest.starts_with(':'));
-            notes.push(if has_file { warning.to_owned() } else { format!("{file}: {warning}") });
+            notes.push(Note::advice(if has_file { warning.to_owned() } else { format!("{file}: {warning}") }));
         }
     }
-    notes.extend(certificate(status, extension));
+    notes.extend(certificate(status, extension).into_iter().map(Note::incident));
     if !status.plaintext_from.is_empty() {
         let (at, from) = (status.addresses.xds_plaintext, status.plaintext_from.join(", "));
         let at = at.map_or(String::new(), |at| format!(" at {at}"));
-        notes.push(format!("plaintext xDS is served{at} to {from}"));
+        notes.push(Note::advice(format!("plaintext xDS is served{at} to {from}")));
     }
     for (service, duplicates) in &status.duplicates {
         for duplicate in duplicates {
-            notes.push(format!(
+            notes.push(Note::advice(format!(
                 "{service}: duplicate address {} in {} and {}; served in {}",
                 duplicate.address, duplicate.kept, duplicate.dropped, duplicate.kept
-            ));
+            )));
         }
     }
     for Trouble { object, condition } in &status.gateway_troubles {
         let Condition { r#type, reason, message, .. } = condition;
-        notes.push(format!("{object}: {type} {}, {reason}: {message}", if condition.status { "yes" } else { "no" }));
+        notes.push(Note::advice(format!(
+            "{object}: {type} {}, {reason}: {message}",
+            if condition.status { "yes" } else { "no" }
+        )));
     }
     if status.clients_refusing > 0 {
-        notes.push(format!(
+        notes.push(Note::incident(format!(
             "{} of {} clients NACKed their configuration. Next: portolan clients",
             status.clients_refusing, status.clients
-        ));
+        )));
     }
     let policy = &status.policy;
-    notes.extend(policy.trouble.clone());
+    notes.extend(policy.trouble.clone().map(Note::incident));
     if extension.no_quorum {
-        notes.push(format!(
+        notes.push(Note::incident(format!(
             "policy: no quorum, read-only; {} of {} voters are reachable",
             policy.answering, policy.voters
-        ));
+        )));
     } else if policy.voters > 0 && policy.leader.is_none() {
-        notes.push(format!(
+        notes.push(Note::incident(format!(
             "policy is read-only: no leader is known, {} of {} voters are reachable",
             policy.answering, policy.voters
-        ));
+        )));
     }
     notes
 }

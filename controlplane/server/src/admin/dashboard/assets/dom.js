@@ -24,8 +24,22 @@ function nodes(child) {
  * @param {Record<string, string | number | false | undefined>} attributes `false` and `undefined` are left out.
  * @param {Children} children
  */
-export function h(tag, attributes = {}, ...children) {
-  const element = document.createElement(tag);
+export const h = (tag, attributes = {}, ...children) => fill(document.createElement(tag), attributes, children);
+
+/**
+ * @param {'svg' | 'path' | 'title'} tag
+ * @param {Record<string, string>} attributes
+ * @param {Children} children
+ */
+export const svg = (tag, attributes, ...children) => fill(document.createElementNS('http://www.w3.org/2000/svg', tag), attributes, children);
+
+/**
+ * @template {Element} E
+ * @param {E} element
+ * @param {Record<string, string | number | false | undefined>} attributes
+ * @param {Children} children
+ */
+function fill(element, attributes, children) {
   for (const [name, value] of Object.entries(attributes)) {
     if (value !== false && value !== undefined) element.setAttribute(name, String(value));
   }

@@ -24,7 +24,7 @@ const TONES = { shift: 'info', cluster: 'warn', path: 'warn', nack: 'bad' };
  * @param {Page} page
  * @param {number} limit
  */
-function history(page, limit) {
+export function history(page, limit) {
   /** @type {Feed<History>} */
   const feed = new Feed(page.signal, 2000);
   feed.load = async (path, signal) => {

@@ -2,10 +2,11 @@
 
 import { Feed, hasToken, session, setToken } from './api.js';
 import { clients } from './clients.js';
-import { badge, empty, h, muted, notes, patch } from './dom.js';
+import { badge, empty, h, muted, patch } from './dom.js';
 import { drains } from './drains.js';
 import { events } from './events.js';
 import { age } from './format.js';
+import { dated } from './incidents.js';
 import { overview } from './overview.js';
 import { Page } from './page.js';
 import { service, services } from './services.js';
@@ -50,7 +51,7 @@ function start() {
   feed = new Feed(signedIn.signal, 1000, 'dashboard/overview');
   feed.addEventListener('change', () => {
     showConnection();
-    patch(outages, notes(feed.data?.outages ?? []));
+    patch(outages, dated(feed.data?.outages ?? []));
     if (!shown) showPage();
   });
 }

@@ -7,7 +7,7 @@ import { NONE, percent, rate, sum } from './format.js';
 
 /**
  * @typedef {object} Flow
- * @property {string} source A cluster if planned, a locality if measured.
+ * @property {string} source A cluster, or a locality of this cluster if measured.
  * @property {string} destination A cluster.
  * @property {number} rate
  * @property {number} zoned The part of the rate for which it is known whether it crosses zones.
@@ -85,7 +85,7 @@ export function matrix(overview, sections, grouping) {
   const bodies = sections.map(({ kind, about, flows }) => {
     const colspan = 1 + columns.length + totals.length;
     const sources = [...Map.groupBy(flows ?? [], ({ source }) => columnOf.get(source) ?? source)];
-    sources.sort(([a], [b]) => (order.get(a) ?? 0) - (order.get(b) ?? 0));
+    sources.sort(([a], [b]) => (order.get(a) ?? -1) - (order.get(b) ?? -1));
     const rows = sources.map(([source, own]) => {
       const total = sum(own, (it) => it.rate);
       const cells = Map.groupBy(own, ({ destination }) => columnOf.get(destination));

@@ -1,9 +1,10 @@
-// The first page: headline figures, regions and clusters, traffic, problems and recent events.
+// The first page: incidents, headline figures, regions and clusters, traffic, recent events and advice.
 
 import { Feed } from './api.js';
-import { badge, bar, empty, h, muted, notes, patch, stat } from './dom.js';
+import { badge, bar, h, muted, patch, stat } from './dom.js';
 import { recentEvents } from './events.js';
 import { NONE, age, count, percent, plural, rate, sum } from './format.js';
+import { advice, incidents } from './incidents.js';
 import { MANY, crossZoneShare, errorRatio, groupings, matrix, regions } from './matrix.js';
 
 /** @import { Tone } from './dom.js' */
@@ -11,61 +12,61 @@ import { MANY, crossZoneShare, errorRatio, groupings, matrix, regions } from './
 /** @import { Cluster, Overview, Page } from './page.js' */
 
 /** @typedef {{flows: Flow[], omittedServices: number, omittedDemand: number}} Planned */
-
-/** More problems than this are folded. */
-const PROBLEMS_SHOWN = 4;
+/** @typedef {{flows: Flow[], unmeasured: string[]}} Measured */
 
 /** @param {Page} page */
 export function overview(page) {
-  /** @type {Feed<{flows: Flow[]}>} */
+  /** @type {Feed<Measured>} */
   const measured = new Feed(page.signal, 1000, 'dashboard/measured');
   /** @type {Feed<Planned>} */
   const planned = new Feed(page.signal, 1000, 'dashboard/planned');
   const stats = h('div', { class: 'stats' });
-  page.watch([page.overviewFeed, measured, planned], () => patch(stats, figures(page.overview, measured.data?.flows, planned.data)));
+  page.watch([page.overviewFeed, measured], () => patch(stats, figures(page.overview, measured.data)));
   const grouping = page.select('Group by', 'by', groupings(page.overview), () => planned.dispatchEvent(new Event('change')));
   const traffic = () => {
     const { omittedServices = 0, omittedDemand = 0 } = planned.data ?? {};
     const omitted = omittedServices > 0 ? ` The ${plural(omittedServices, 'least busy service')} (${rate(omittedDemand)}) are left out.` : '';
-    const { cluster, node, replicas, clusters } = page.overview;
-    const failed = clusters.some(({ state }) => state === 'failed') ? ' The demand of failed clusters is unknown.' : '';
-    const whose = replicas > 1 ? `${node}, one of ${replicas} replicas in ${cluster},` : cluster;
+    const failed = page.overview.clusters.some(({ state }) => state === 'failed') ? ' The demand of failed clusters is unknown.' : '';
+    const { unmeasured = [] } = measured.data ?? {};
+    const names = unmeasured.length > 3 ? plural(unmeasured.length, 'cluster') : unmeasured.join(', ');
+    const missing = names && ` Reports from ${names} are missing or incomplete.`;
     return matrix(page.overview, [
-      { kind: 'measured', about: `What the clients connected to ${whose} reported in the last 10 s.`, flows: measured.data?.flows },
+      { kind: 'measured', about: `What clients reported, over 10 s.${missing}`, flows: measured.data?.flows },
       { kind: 'planned', about: `Where the planner sends each cluster's demand, once ramps have ended.${failed}${omitted}`, flows: planned.data?.flows },
     ], grouping.select.value);
   };
   return [
+    page.panel('Needs attention', [page.overviewFeed], () => incidents(page.overview)),
     stats,
     page.panel('Regions', [page.overviewFeed], () =>
       h('div', { class: page.overview.clusters.length > MANY ? 'regions dense' : 'regions' }, regions(page.overview).map(region))),
     page.panel('Traffic', [measured, planned], traffic, grouping.element),
     h('div', { class: 'columns' },
-      page.panel('Needs attention', [page.overviewFeed], () => problems(page.overview)),
-      recentEvents(page)),
+      recentEvents(page),
+      page.panel('Configuration advice', [page.overviewFeed], () => advice(page.overview))),
   ];
 }
 
 /**
  * @param {Overview} overview
- * @param {Flow[]} measured
- * @param {Planned} [planned]
+ * @param {Measured} [measured]
  */
-function figures({ clusters, policy, noQuorum, clients, clientsRefusing, outages, noEndpoints }, measured = [], planned) {
+function figures({ clusters, policy, noQuorum, clients, clientsRefusing, outages, noEndpoints }, measured) {
   const unwell = Map.groupBy(clusters.filter(({ state }) => state !== 'fresh'), ({ state }) => state);
   const states = [...unwell].map(([state, { length }]) => `${length} ${state}`).join(', ');
-  const flows = planned?.flows ?? [];
-  const errors = errorRatio(measured);
+  const { flows = [], unmeasured = [] } = measured ?? {};
+  const scope = `measured, ${unmeasured.length > 0 ? `${clusters.length - unmeasured.length}/${clusters.length}` : 'all'} clusters`;
+  const errors = errorRatio(flows);
   const readOnly = noQuorum || !policy.leader;
   return [
     stat('Fresh clusters', `${clusters.filter(({ state }) => state === 'fresh').length} of ${clusters.length}`,
       states || 'all are up to date', unwell.has('failed') ? 'bad' : unwell.size > 0 ? 'warn' : 'plain'),
-    stat('Traffic', planned ? rate(sum(flows, (it) => it.rate)) : NONE, planned?.omittedServices ? 'planned, busiest services' : unwell.has('failed') ? 'planned, live clusters' : 'planned, all clusters'),
-    stat('Cross-zone', percent(crossZoneShare(flows)), 'of planned traffic'),
+    stat('Traffic', measured ? rate(sum(flows, (it) => it.rate)) : NONE, scope),
+    stat('Cross-zone', percent(crossZoneShare(flows)), scope),
     // The measured ratio omits calls without an endpoint, and busy services hide the errors of a quiet one.
     outages.length > 0
       ? stat('Errors', 'Outage', noEndpoints ? 'calls without an endpoint are not measured' : 'risen sharply for a service', 'bad')
-      : stat('Errors', percent(errors), 'measured here', errors >= 0.01 ? 'bad' : 'plain'),
+      : stat('Errors', percent(errors), scope, errors >= 0.01 ? 'bad' : 'plain'),
     stat('Client streams', count(clients), clientsRefusing > 0 ? `${clientsRefusing} NACKed` : 'connected here', clientsRefusing > 0 ? 'bad' : 'plain'),
     stat('Policy', readOnly ? 'Read-only' : `r${policy.revision}`,
       readOnly ? `${policy.answering} of ${policy.voters} voters reachable` : `leader ${policy.leader}`, readOnly ? 'warn' : 'plain'),
@@ -107,13 +108,4 @@ function cluster(it) {
     h('div', { class: 'line' },
       h('span', { class: ready === 0 && total > 0 ? 'failing' : 'muted' }, isKnown(it) && `${count(ready)}/${count(total)} ready`),
       muted(!isFresh && silence)));
-}
-
-/** @param {Overview} overview */
-function problems(overview) {
-  const down = overview.clusters.filter(({ state, ready, total }) => state !== 'failed' && ready === 0 && total > 0);
-  const all = [...down.map(({ name }) => `${name}: no endpoint is ready`), ...overview.problems];
-  if (all.length === 0) return empty(overview.outages.length > 0 ? 'Nothing besides the outages above.' : 'Nothing needs attention.');
-  const rest = all.slice(PROBLEMS_SHOWN);
-  return [notes(all.slice(0, PROBLEMS_SHOWN)), rest.length > 0 && h('details', {}, h('summary', {}, `${rest.length} more`), notes(rest))];
 }

@@ -5,6 +5,7 @@ import { badge, empty, h, muted, patch } from './dom.js';
 import { age, count } from './format.js';
 
 /** @import { Child } from './dom.js' */
+/** @import { Incident } from './incidents.js' */
 
 /**
  * @typedef {object} Cluster
@@ -32,9 +33,10 @@ import { age, count } from './format.js';
  * @property {boolean} noQuorum
  * @property {number} clients
  * @property {number} clientsRefusing
- * @property {string[]} outages
+ * @property {Incident[]} outages
  * @property {boolean} noEndpoints Whether the calls to some name have no endpoint. Clients do not report those.
- * @property {string[]} problems
+ * @property {Incident[]} incidents
+ * @property {string[]} advice
  */
 
 /** A page that is being shown. Its parameters are in the URL's fragment, so every view has a link. */

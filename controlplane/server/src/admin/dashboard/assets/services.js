@@ -2,13 +2,15 @@
 
 import { Feed, withQuery } from './api.js';
 import { badge, bar, h, muted, notes, table } from './dom.js';
-import { recentEvents } from './events.js';
+import { history, recentEvents } from './events.js';
 import { NONE, count, locality, percent, rate } from './format.js';
+import { graphs } from './graphs.js';
 import { groupings, matrix } from './matrix.js';
 import { serviceLink } from './page.js';
 
 /** @import { Child } from './dom.js' */
 /** @import { Locality } from './format.js' */
+/** @import { Graphs } from './graphs.js' */
 /** @import { Flow } from './matrix.js' */
 /** @import { Page } from './page.js' */
 
@@ -28,6 +30,9 @@ import { serviceLink } from './page.js';
 /** @typedef {{share: number, about: string, rows: Destination[], notes: string[]}} Backend */
 /** @typedef {{matches: string, backends: Backend[]}} Rule */
 /** @typedef {[title: string, cell: (item: Destination) => Child, style?: 'number' | 'prose']} Column */
+
+/** The most events that the graphs mark. */
+const MARKS = 50;
 
 /** @param {{ready: number, total: number}} endpoints */
 function readiness({ ready, total }) {
@@ -87,7 +92,7 @@ export function services(page) {
 /** @param {Page} page */
 export function service(page) {
   const name = page.get('name');
-  /** @type {Feed<{port: number, demand: number | null, rows: Destination[], rules: Rule[], notes: string[], flows: Flow[], measured: Flow[]}>} */
+  /** @type {Feed<{port: number, demand: number | null, rows: Destination[], rules: Rule[], notes: string[], flows: Flow[], measured: Flow[], graphs: Graphs}>} */
   const feed = new Feed(page.signal, 2000);
   const load = () => {
     const [zone, cluster] = from.select.value.split('/');
@@ -96,6 +101,8 @@ export function service(page) {
   const from = page.select('Clients in', 'from', page.zones().map(({ zone, cluster }) => [`${zone}/${cluster}`, `${zone}/${cluster}`]), load);
   const grouping = page.select('Group by', 'by', groupings(page.overview), () => feed.dispatchEvent(new Event('change')));
   load();
+  const events = history(page, MARKS);
+  events.follow(withQuery('events', { limit: String(MARKS), since: '30m', service: name }));
   const plan = () => feed.data && [
     feed.data.rules.length > 0 ? feed.data.rules.map(rule) : destinations('Plan', feed.data.rows, LOAD),
     notes(feed.data.notes),
@@ -108,6 +115,8 @@ export function service(page) {
   ], grouping.select.value);
   return [
     h('p', { class: 'crumbs' }, h('a', { href: '#/services' }, 'Services'), muted(' / '), h('b', {}, name)),
+    page.panel('Last 30 minutes', [feed, events], () => feed.data && graphs(feed.data.graphs, events.data?.events ?? []),
+      muted(`Measured by the clients in ${page.overview.cluster}. Dashed lines are events.`)),
     page.panel('Explain', [feed], plan, from.element),
     page.panel('Traffic', [feed], traffic, grouping.element),
     recentEvents(page, name),
