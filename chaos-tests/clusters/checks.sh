@@ -12,6 +12,10 @@ root=$(realpath "$here/../..")
 . "$here/networks.sh"
 # shellcheck source=chaos-tests/clusters/conformance.sh
 . "$here/conformance.sh"
+# shellcheck source=chaos-tests/clusters/autoscaling.sh
+. "$here/autoscaling.sh"
+# shellcheck source=chaos-tests/clusters/migration.sh
+. "$here/migration.sh"
 
 exec 3>&1 4<&0 >&2 </dev/null
 announce() { echo "$*" >&3 && read -r <&4; }
@@ -24,8 +28,11 @@ expect_shares() {
   sleep 35
 }
 
-# documented NAME: the commands of the guide's blocks that are marked clusters="NAME".
-documented() { sed -n "/^\`\`\`sh clusters=\"$1\"/,/^\`\`\`\$/ { /^\`\`\`/!p }" "$root/docs/kubernetes.md"; }
+# documented NAME: the commands of the manual's blocks that are marked clusters="NAME".
+documented() { sed -n "/^\`\`\`sh clusters=\"$1\"/,/^\`\`\`\$/ { /^\`\`\`/!p }" "$root"/docs/*.md; }
+
+# Rewrites an example for the service checkout.shop to the one of this check.
+as_echo() { sed "s/\bcheckout\b/echo/g; s/\bshop\b/$check/g" "$@"; }
 
 # upgrade CLUSTER ARGUMENT…
 upgrade() { helm upgrade portolan deploy/helm/portolan --kube-context "kind-$1" -n portolan --wait --timeout 2m "${@:2}"; }

@@ -18,7 +18,7 @@ volumes() {
   echo "volumeMounts: [$mounts]}], volumes: [$volumes]"
 }
 
-# backends CLUSTER PREFERRED-NODE: like the guide's, they keep serving for 5 s after they are deleted.
+# backends CLUSTER PREFERRED-NODE [FLAGS]: like the guide's, they keep serving for 5 s after they are deleted.
 backends() {
   "$1" apply --filename - <<END
 apiVersion: v1
@@ -28,7 +28,7 @@ metadata: {name: $check, labels: {suite: load}}
 apiVersion: v1
 kind: Service
 metadata: {name: echo, namespace: $check}
-spec: {clusterIP: None, selector: {app: echo}, ports: [{name: grpc, port: 8080}]}
+spec: {clusterIP: "${cluster_ip-None}", selector: {app: echo}, ports: [{name: grpc, port: 8080}]}
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -47,7 +47,7 @@ spec:
         {topologyKey: kubernetes.io/os, maxSkew: 1, whenUnsatisfiable: ScheduleAnyway, labelSelector: {}}],
       containers: [{
         name: echo, image: "pause:local", stdin: true,
-        command: [/chaos, backend, "--listen=0.0.0.0:8080", "--name=\$(NODE)"],
+        command: [/chaos, backend, "--listen=0.0.0.0:8080", "--name=\$(NODE)", ${3:-}],
         env: [{name: NODE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}],
         readinessProbe: {tcpSocket: {port: 8080}, periodSeconds: 2},
         lifecycle: {preStop: {sleep: {seconds: 5}}},
@@ -92,7 +92,7 @@ END
 start_load() {
   local node kind cluster kinds=(rust grpc-go grpcio) client_nodes=(east-1-b east-2-b)
   backends east "$1"
-  backends west west-1-a
+  backends west west-1-a "${west_flags:-}"
   for cluster in east west; do "$cluster" -n "$check" rollout status deployment/echo --timeout 90s; done
   for node in "${client_nodes[@]}"; do
     for kind in "${kinds[@]}"; do client "$kind" "$node" ${2:+"$("$2" "$node")"}; done

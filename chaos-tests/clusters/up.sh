@@ -68,6 +68,9 @@ END
     --token-auth-file "$directory/tokens.csv" --authorization-mode RBAC \
     --service-account-issuer https://kubernetes.default.svc --service-account-key-file "$directory/tls.crt" \
     --service-account-signing-key-file "$directory/tls.key" --service-cluster-ip-range "$services.0/24" \
+    --proxy-client-cert-file "$directory/tls.crt" --proxy-client-key-file "$directory/tls.key" \
+    --requestheader-client-ca-file "$directory/ca.crt" --requestheader-username-headers X-Remote-User \
+    --requestheader-group-headers X-Remote-Group \
     --kubelet-preferred-address-types InternalIP \
     --feature-gates MutatingAdmissionPolicy=true --runtime-config admissionregistration.k8s.io/v1beta1=true
 }

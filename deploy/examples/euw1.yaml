@@ -1,6 +1,6 @@
 # Apply issuers.yaml first, then:
 #   helm install portolan deploy/helm/portolan --kube-context euw1 -n portolan -f deploy/examples/euw1.yaml \
-#     --set-file topology.content=deploy/examples/topology.yaml,injection.ca=control-planes-ca.pem
+#     --set-file topology.content=deploy/examples/topology.yaml,injection.ca=root.pem
 cluster: euw1
 image: {repository: registry.example.com/portolan}
 tls:

@@ -1,6 +1,6 @@
 # Apply issuers.yaml first, then:
 #   helm install portolan deploy/helm/portolan --kube-context use1 -n portolan -f deploy/examples/use1.yaml \
-#     --set-file topology.content=deploy/examples/topology.yaml,injection.ca=control-planes-ca.pem
+#     --set-file topology.content=deploy/examples/topology.yaml,injection.ca=root.pem
 cluster: use1
 image: {repository: registry.example.com/portolan}
 tls:

@@ -1,6 +1,6 @@
 # Apply issuers.yaml first, then:
 #   helm install portolan deploy/helm/portolan --kube-context usw2 -n portolan -f deploy/examples/usw2.yaml \
-#     --set-file topology.content=deploy/examples/topology.yaml,injection.ca=control-planes-ca.pem
+#     --set-file topology.content=deploy/examples/topology.yaml,injection.ca=root.pem
 cluster: usw2
 image: {repository: registry.example.com/portolan}
 tls:

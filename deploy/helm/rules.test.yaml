@@ -159,3 +159,15 @@ tests:
             exp_annotations:
               summary: Prometheus scrapes no replica.
               runbook_url: docs/monitoring.md#portolanreplicadown
+  - name: only a service most of whose calls fail is named
+    interval: 1m
+    input_series:
+      - {series: 'portolan_service_requests_total{destination_service="cart", result="failed"}', values: 0+600x20}
+      - {series: 'portolan_service_requests_total{destination_service="cart", result="succeeded"}', values: 0+60x20}
+      - {series: 'portolan_service_requests_total{destination_service="lookup", result="failed"}', values: 0+600x20}
+      - {series: 'portolan_service_requests_total{destination_service="lookup", result="succeeded"}', values: 0+2400x20}
+      - {series: 'portolan_service_requests_total{destination_service="rare", result="failed"}', values: 0+1x20}
+    promql_expr_test:
+      - expr: count by (destination_service) (ALERTS{alertname="PortolanServiceFailing", alertstate="firing"})
+        eval_time: 15m
+        exp_samples: [{labels: '{destination_service="cart"}', value: 1}]

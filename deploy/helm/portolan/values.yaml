@@ -33,6 +33,7 @@ tls:
   # Or let cert-manager issue the certificate. Every cluster's issuer must chain to the same CA.
   certManager:
     enabled: false
+    # Set `kind: Issuer`. With a ClusterIssuer, a Certificate in any namespace can get the identity of a peer.
     issuerRef: {name: "", kind: ClusterIssuer, group: cert-manager.io}
     # Renewed certificates are reloaded without a restart.
     duration: 2160h
@@ -73,6 +74,9 @@ injection:
   # `tls` at the time of the install or upgrade. Set it with tls.certManager, tls.csi or `helm template`, where the
   # chart cannot read that.
   ca: ""
+  # The version of MutatingAdmissionPolicy: v1, v1beta1 or none. Defaults to what the cluster serves, which
+  # `helm template` cannot see. If it is set, an unknown CA is an error and not a warning.
+  admissionPolicy: ""
 
 # The data directory. Replica 0 stores the Raft log there, so the volume must outlive the Pod.
 persistence:

@@ -95,6 +95,13 @@ impl Load {
         Ok(())
     }
 
+    /// The percentage of failures among the calls that ended within the `last` time.
+    pub(super) fn failed_percent(&self, last: Duration) -> f64 {
+        let (calls, now) = (self.calls.lock(), self.now());
+        let recent = calls.record.calls.iter().filter(|call| call.end + last > now);
+        100.0 * recent.clone().filter(|call| !call.ok).count() as f64 / recent.count() as f64
+    }
+
     /// Stops calling, and waits for the open calls.
     pub(super) async fn finish(self) -> Calls {
         self.stop.cancel();

@@ -27,7 +27,7 @@ const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/clusters");
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// In the order in which they run. The part before the colon names a function of `checks.sh`, and the check's report.
-const CHECKS: [&str; 15] = [
+const CHECKS: [&str; 19] = [
     "images: the Dockerfile builds on stand-ins for its base images",
     "guide: the commands of docs/kubernetes.md end in a failover",
     "silent-node: clients lose at most 10 s of calls, or 30 s with their replica",
@@ -38,11 +38,15 @@ const CHECKS: [&str; 15] = [
     "silent-cluster: traffic leaves within 10 s, and returns with the cluster",
     "topology-change: every replica reloads it, and no call fails",
     "certificate-rotation: every replica reloads it, and no call fails",
+    "autoscaling: an HPA scales the standby cluster before the other loses its backends",
+    "autoscaling-control: without the signal, the standby cluster is overloaded",
+    "migration: no call fails from kube-proxy to failover and back",
     "networks: calls fail over through gateways, encrypted, between overlapping pod networks",
     "conformance: the core tests of the Gateway API pass",
     "inject: the command replaces the admission policy",
     "lost-volume: the documented commands replace a replica",
     "helm-upgrade: no call fails from the last release and back",
+    "gitops: after the uninstall, `helm template` installs with an intermediate CA per cluster",
 ];
 /// The first checks install what the others use, so they always run.
 const SETUP: usize = 2;
@@ -151,6 +155,9 @@ async fn isolated(arguments: &Arguments, checks: &[Check<Reports>]) -> anyhow::R
     if runs("conformance") {
         command
             .env("CONFORMANCE", output(Command::new(scripts.join("build-conformance.sh")).stderr(Stdio::inherit()))?);
+    }
+    if runs("autoscaling:") {
+        command.env("ADAPTER", output(Command::new(scripts.join("build-adapter.sh")).stderr(Stdio::inherit()))?);
     }
     let programs = arguments.programs.clone().map_or_else(|| build(&program), Ok)?;
     std::fs::create_dir_all(&arguments.report).with_context(|| arguments.report.display().to_string())?;

@@ -8,6 +8,7 @@
 //! | `step NAME DESCRIPTION…` | A step begins. |
 //! | `succeed SECONDS [ZONE]` | Every call that starts this long after the step succeeds, for each kind of client. |
 //! | `shares REGION=PERCENT…` | These regions answer the calls. |
+//! | `failed PERCENT` | At least this many of the calls of the last 10 s have failed. |
 //! | `verified NAME TEXT…` | The script has checked this itself. |
 
 use std::fs::File;
@@ -121,6 +122,16 @@ impl Announced {
                 let shares = shares.iter().map(share).collect::<Result<_, _>>()?;
                 let wanted = Wanted::RegionShares { shares, tolerance_points: TOLERANCE_POINTS, from_topology: false };
                 self.expect(Goal::Basic(wanted), None, None)?;
+            }
+            ["failed", percent] => {
+                let failed = load.failed_percent(Duration::from_secs(10));
+                let (wanted, measured) = (format!("at least {percent}% fail"), format!("{failed:.0}% of calls fail"));
+                self.verified.push(Outcome {
+                    name: "overload".to_owned(),
+                    held: failed >= percent.parse()?,
+                    wanted,
+                    measured,
+                });
             }
             ["verified", name, text @ ..] => {
                 let (name, measured) = ((*name).to_owned(), text.join(" "));

@@ -22,6 +22,9 @@ const EXAMPLES: [&str; 3] = ["use1", "usw2", "euw1"];
 const COLUMN: &str = "Phase";
 const OLDER_COLUMN: &str = "State";
 
+/// `helm template` needs this, or the values that injection cannot look up.
+const NO_INJECTION: &str = "--set=injection.enabled=false";
+
 pub(super) fn checks() -> Vec<Check> {
     vec![
         Check::new("chart: passes `helm lint` and matches deploy/helm/golden", renders),
@@ -90,7 +93,8 @@ async fn renders(lab: Lab) -> anyhow::Result<()> {
     let cases =
         [("least", least(&deploy(LEAST[1]))), ("full", vec!["-f".to_owned(), deploy("helm/golden/full.values.yaml")])];
     for (name, values) in cases {
-        let values: Vec<&str> = values.iter().map(String::as_str).collect();
+        let injection = if name == "least" { NO_INJECTION } else { "--set=injection.admissionPolicy=none" };
+        let values: Vec<&str> = values.iter().map(String::as_str).chain([injection]).collect();
         lab.helm(nowhere, &[&["lint", "--strict", &chart], &values[..]].concat()).await?.done()?;
         let template = [&["template", "portolan", &chart, "-n", "portolan"], &values[..]].concat();
         let rendered = lab.helm(nowhere, &template).await?.done()?;
@@ -101,7 +105,8 @@ async fn renders(lab: Lab) -> anyhow::Result<()> {
     }
     let values = least(&deploy(LEAST[1]));
     let values: Vec<&str> = values.iter().map(String::as_str).collect();
-    let without = [&["template", "portolan", &chart, "--set", "crds.install=false"], &values[..]].concat();
+    let without =
+        [&["template", "portolan", &chart, "--set", "crds.install=false", NO_INJECTION], &values[..]].concat();
     let rendered = lab.helm(nowhere, &without).await?.done()?;
     ensure!(!rendered.contains("kind: CustomResourceDefinition"), "crds.install=false renders CRDs");
     Ok(())
@@ -130,7 +135,12 @@ async fn invalid_values(lab: Lab) -> anyhow::Result<()> {
         ("listenAddress=example.com", "listenAddress: `example.com` is not an IP address; use `::` for all"),
         ("ipFamilyPolicy=DualStack", "value must be one of '', 'SingleStack', 'PreferDualStack', 'RequireDualStack'"),
         ("xds.plaintext.enabled=true", "xds.plaintext.from: list the CIDRs that may use the plaintext port"),
-        ("serviceAccount.create=false", "serviceAccount.name: required with serviceAccount.create=false"),
+        ("injection.admissionPolicy=v1", "add --set-file injection.ca=ca.pem, or --set injection.enabled=false"),
+        ("injection.ca=-----BEGIN CERTIFICATE-----", "injection.admissionPolicy: set it to v1 or v1beta1"),
+        (
+            "serviceAccount.create=false,injection.enabled=false",
+            "serviceAccount.name: required with serviceAccount.create=false",
+        ),
     ] {
         let arguments = [&["template", "portolan", &chart], &values[..], &["--set", set]].concat();
         // Omit --set-file, which would override a topology given with --set.
@@ -229,7 +239,18 @@ async fn takes_examples(lab: Lab) -> anyhow::Result<()> {
     };
     for name in EXAMPLES {
         let values = deploy(&format!("examples/{name}.yaml"));
-        let template = ["template", "portolan", &chart, "-n", "portolan", "-f", &values, "--set-file", &topology];
+        let template = [
+            "template",
+            "portolan",
+            &chart,
+            "-n",
+            "portolan",
+            "-f",
+            &values,
+            "--set-file",
+            &topology,
+            "--set=injection.ca=-----BEGIN CERTIFICATE-----,injection.admissionPolicy=none",
+        ];
         std::fs::write(&rendered, lab.helm(kubeconfig, &template).await?.done()?)?;
         taken(&rendered).await.with_context(|| values.clone())?;
     }

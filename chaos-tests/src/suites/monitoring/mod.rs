@@ -89,7 +89,10 @@ async fn chart(lab: Lab) -> anyhow::Result<()> {
     let render = async |arguments: &str| {
         let mut helm = tokio::process::Command::new(Path::new(tools.trim()).join("helm"));
         let least = "template p helm/portolan -f helm/golden/least.values.yaml --set-file topology.content=examples/topology.yaml";
-        helm.current_dir(repository("deploy")).args(least.split(' ')).args(arguments.split_whitespace());
+        helm.current_dir(repository("deploy"))
+            .args(least.split(' '))
+            .arg("--set=injection.enabled=false")
+            .args(arguments.split_whitespace());
         let output = helm.kill_on_drop(true).output().await.context("cannot run helm")?;
         ensure!(output.status.success(), "helm {arguments} failed: {}", String::from_utf8_lossy(&output.stderr));
         Ok(String::from_utf8(output.stdout)?)

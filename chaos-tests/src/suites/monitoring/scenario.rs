@@ -36,6 +36,10 @@ pub(super) async fn run(lab: Lab) -> anyhow::Result<()> {
     // Each region's client makes 50 calls a second.
     holds("count(up == 1) == 3").await?;
     holds(&format!("{} > 120 < 180 and {} == 0", rate("zone"), rate("other_region"))).await?;
+    let service = r#"{destination_service="checkout", destination_namespace="shop"}"#;
+    holds(&format!("sum(rate(portolan_service_requests_total{service}[5s])) > 120 < 180")).await?;
+    // A region gets its own calls, and at most those of one other.
+    holds(&format!("max(portolan_failover_demand{service}) > 65 < 115")).await?;
     holds("absent(ALERTS)").await.context("a healthy federation has alerts")?;
     planes.barrier(&VOTERS).await?;
 

@@ -14,6 +14,15 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} reports a sharp rise in the errors of a service."
           runbook_url: docs/monitoring.md#portolanerrorsrising
+      - alert: PortolanServiceFailing
+        expr: >-
+          sum by (job, destination_namespace, destination_service) (rate(portolan_service_requests_total{result="failed"}[5m])) > 0.1
+          > 0.5 * sum by (job, destination_namespace, destination_service) (rate(portolan_service_requests_total[5m]))
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Most calls to {{ $labels.destination_service }}.{{ $labels.destination_namespace }} fail."
+          runbook_url: docs/monitoring.md#portolanservicefailing
       - alert: PortolanReplicaDown
         # A target that was a replica, for as long as it fails; a replica that no other reaches; or no replica at all.
         expr: >-

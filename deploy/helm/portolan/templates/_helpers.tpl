@@ -82,9 +82,12 @@ true
 {{- end -}}
 {{- end -}}
 
-{{- /* The newest API version of MutatingAdmissionPolicy that the cluster serves, if any. */ -}}
+{{- /* The API version of MutatingAdmissionPolicy: the chosen one, or the newest that the cluster serves, if any. */ -}}
 {{- define "portolan.admissionApi" -}}
-{{- if .Capabilities.APIVersions.Has "admissionregistration.k8s.io/v1/MutatingAdmissionPolicy" -}}
+{{- $chosen := (.Values.injection).admissionPolicy -}}
+{{- if $chosen -}}
+{{- if ne $chosen "none" }}admissionregistration.k8s.io/{{ $chosen }}{{ end -}}
+{{- else if .Capabilities.APIVersions.Has "admissionregistration.k8s.io/v1/MutatingAdmissionPolicy" -}}
 admissionregistration.k8s.io/v1
 {{- else if .Capabilities.APIVersions.Has "admissionregistration.k8s.io/v1beta1/MutatingAdmissionPolicy" -}}
 admissionregistration.k8s.io/v1beta1
@@ -194,5 +197,20 @@ ipFamilies: {{ toJson . }}
 {{- end -}}
 {{- if and .Values.xds.plaintext.enabled (not .Values.xds.plaintext.from) -}}
 {{- fail "xds.plaintext.from: list the CIDRs that may use the plaintext port, such as 10.0.0.0/8" -}}
+{{- end -}}
+{{- include "portolan.checkInjection" . -}}
+{{- end -}}
+
+{{- /* `helm template` can look nothing up, and nobody reads its notes, so it must not leave injection out silently. */ -}}
+{{- define "portolan.checkInjection" -}}
+{{- $injection := .Values.injection | default dict -}}
+{{- if and (ne $injection.enabled false) (include "portolan.tokens" .) -}}
+{{- if not (include "portolan.injectedCa" .) -}}
+{{- if or $injection.admissionPolicy (not (lookup "v1" "ConfigMap" .Release.Namespace "")) -}}
+{{- fail "injection.ca: the chart cannot read the CA, so no Pod would be injected; add --set-file injection.ca=ca.pem, or --set injection.enabled=false" -}}
+{{- end -}}
+{{- else if not (or $injection.admissionPolicy (include "portolan.admissionApi" .) (.Capabilities.APIVersions.Has "apps/v1/StatefulSet")) -}}
+{{- fail "injection.admissionPolicy: set it to v1 or v1beta1, as `kubectl api-resources` lists MutatingAdmissionPolicy, or to none to use `portolan inject`" -}}
+{{- end -}}
 {{- end -}}
 {{- end -}}
