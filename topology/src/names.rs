@@ -2,6 +2,7 @@
 //!
 //! A name is validated on construction and is cheap to clone.
 
+use std::cell::RefCell;
 use std::cmp::Ordering;
 use std::fmt;
 use std::str::FromStr;
@@ -72,6 +73,22 @@ pub(crate) fn check_subdomain(kind: &'static str, text: &str) -> Result<(), Name
     text.split('.').try_for_each(|label| check_label(kind, label))
 }
 
+/// A name's text. The pointer takes one word instead of two, because every plan and index holds many.
+type Text = Arc<Box<str>>;
+
+/// Reuses the allocation of an equal name that this thread made recently. A fixed table needs no lock and cannot leak.
+fn shared(text: &str) -> Text {
+    const SLOTS: usize = 1024;
+    thread_local!(static RECENT: RefCell<Vec<Option<Text>>> = RefCell::new(vec![None; SLOTS]));
+    let allocate = || Arc::new(Box::from(text));
+    let recent = RECENT.try_with(|recent| {
+        let slot = &mut recent.borrow_mut()[xxh3_64(text.as_bytes()) as usize % SLOTS];
+        slot.take_if(|other| ***other != *text);
+        slot.get_or_insert_with(allocate).clone()
+    });
+    recent.unwrap_or_else(|_| allocate())
+}
+
 macro_rules! label {
     ($(#[$doc:meta])* $name:ident, $kind:literal) => {
         label!($(#[$doc])* $name, $kind, check_label, "Checks `text` as a DNS label.");
@@ -80,7 +97,7 @@ macro_rules! label {
         $(#[$doc])*
         #[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
         #[serde(try_from = "String", into = "String")]
-        pub struct $name(Arc<str>);
+        pub struct $name(Text);
 
         impl Ord for $name {
             /// The order of the text. Names are short and often shared, so this is faster than a call to `memcmp`.
@@ -100,7 +117,7 @@ macro_rules! label {
             #[doc = $rule]
             pub fn new(text: impl AsRef<str>) -> Result<Self, NameError> {
                 $check($kind, text.as_ref())?;
-                Ok(Self(Arc::from(text.as_ref())))
+                Ok(Self(shared(text.as_ref())))
             }
 
             /// The name as text.
@@ -138,7 +155,7 @@ macro_rules! label {
 
         impl From<$name> for String {
             fn from(name: $name) -> String {
-                name.0.as_ref().to_owned()
+                name.as_str().to_owned()
             }
         }
     };
@@ -172,7 +189,7 @@ impl ZoneName {
         let Some((region, zone)) = text.split_once(':') else { return Self::new(text) };
         check_label("region", region)?;
         check_label_value("zone", zone)?;
-        Ok(Self(text.into()))
+        Ok(Self(shared(text)))
     }
 
     /// Whether `reference`, which is `ZONE` or `REGION:ZONE`, matches this zone of `region`.
@@ -195,7 +212,7 @@ impl ZoneName {
         }
         let plain = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '-' };
         let prefix: String = self.0.chars().take(54).map(plain).collect();
-        Self(format!("{prefix}-{:08x}", xxh3_64(self.0.as_bytes()) >> 32).into())
+        Self(shared(&format!("{prefix}-{:08x}", xxh3_64(self.0.as_bytes()) >> 32)))
     }
 }
 
@@ -203,7 +220,7 @@ impl NetworkName {
     /// The network of clusters that do not specify one.
     #[must_use]
     pub fn default_network() -> Self {
-        Self(Arc::from("default"))
+        Self(shared("default"))
     }
 }
 
@@ -213,7 +230,7 @@ impl NetworkName {
 pub struct ServiceId(
     /// The namespace, a space and the name. A space sorts before every label character, so IDs sort by namespace, then
     /// by name.
-    Arc<str>,
+    Text,
 );
 
 impl ServiceId {
@@ -222,7 +239,7 @@ impl ServiceId {
         let (name, namespace) = (name.as_ref(), namespace.as_ref());
         check_label("service", name)?;
         check_label("namespace", namespace)?;
-        Ok(Self(format!("{namespace} {name}").into()))
+        Ok(Self(shared(&format!("{namespace} {name}"))))
     }
 
     /// The Service's own name, `checkout`.
@@ -348,6 +365,15 @@ mod tests {
         assert!(labels.iter().all(ZoneName::is_dns_label) && labels.contains(&zones[1]));
         for invalid in ["", "a b", "_a", "a.", "a/b", "east:0", &format!("{long}Z")] {
             assert!(ZoneName::new(invalid).is_err(), "{invalid}");
+        }
+    }
+
+    #[test]
+    fn equal_names_share_their_text_and_colliding_ones_stay_apart() {
+        for text in (0..5000).map(|number| format!("zone-{number}")) {
+            let (first, second) = (ZoneName::new(&text).unwrap(), ZoneName::new(&text).unwrap());
+            assert_eq!(first.as_str(), text);
+            assert!(Arc::ptr_eq(&first.0, &second.0));
         }
     }
 }

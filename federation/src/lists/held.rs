@@ -4,6 +4,7 @@
 //! Any other may add endpoints but not remove them. Endpoints removed in bulk stay briefly as a last resort, not ready.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use portolan_topology::names::ZoneName;
@@ -31,7 +32,7 @@ pub(crate) struct Gossiped {
 enum Received {
     /// Nothing since this process started.
     Nothing,
-    List(List),
+    List(Arc<List>),
     /// The list does not exist.
     Absent,
 }
@@ -41,7 +42,7 @@ enum Received {
 pub(crate) struct HeldList {
     received: Received,
     /// The list in use.
-    list: List,
+    list: Arc<List>,
     /// The endpoints that were removed in bulk, and when each expires.
     leaving: BTreeMap<(Option<ZoneName>, Endpoint), Instant>,
 }
@@ -49,19 +50,19 @@ pub(crate) struct HeldList {
 impl HeldList {
     /// A list for which nothing has been received.
     pub(crate) fn new() -> Self {
-        Self { received: Received::Nothing, list: List::default(), leaving: BTreeMap::new() }
+        Self { received: Received::Nothing, list: Arc::default(), leaving: BTreeMap::new() }
     }
 
     /// A list loaded from disk.
     pub(crate) fn stored(list: List) -> Self {
-        Self { list, ..Self::new() }
+        Self { list: Arc::new(list), ..Self::new() }
     }
 
     /// The publisher sent `list`.
     pub(crate) fn receive(&mut self, list: List) {
         // A publisher with an older epoch may still be sending over its own connection.
         if list.stamp.version.epoch >= self.list.stamp.version.epoch {
-            self.received = Received::List(list);
+            self.received = Received::List(Arc::new(list));
         }
     }
 
@@ -88,14 +89,14 @@ impl HeldList {
         let (list, trusted) = match &self.received {
             Received::Nothing => return changed,
             Received::List(list) => (
-                list.clone(),
+                List::clone(list),
                 list.synced
                     && gossiped.stamp.unwrap_or_default().count == list.stamp.count
                     && (gossiped.stamp.map(|stamp| stamp.version) == Some(list.stamp.version)
                         || (gossiped.stamp.is_none() && gossiped.complete)),
             ),
             Received::Absent => {
-                let list = List { endpoints: EndpointsByZone::default(), ..self.list.clone() };
+                let list = List { endpoints: EndpointsByZone::default(), ..List::clone(&self.list) };
                 (list, gossiped.complete && gossiped.stamp.is_none())
             }
         };
@@ -107,10 +108,11 @@ impl HeldList {
         };
         self.leaving.retain(|(zone, leaving), _| !has(&endpoints, zone, leaving));
         let next = List { endpoints, ..list };
-        if next != self.list {
-            self.list = next;
-            changed = true;
-        }
+        changed |= next != *self.list;
+        self.list = match &self.received {
+            Received::List(received) if **received == next => received.clone(),
+            _ => Arc::new(next),
+        };
         changed
     }
 

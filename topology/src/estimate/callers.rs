@@ -13,7 +13,7 @@ use super::parameters::{P, REPORTED};
 /// The callers that have reported lately.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub(super) struct Callers {
-    by_id: BTreeMap<u64, Caller>,
+    by_id: BTreeMap<u64, Box<Caller>>,
     /// The variance of their calls in progress around a trend, and those calls, summed over reports. The two are about
     /// equal for slow calls, which end between reports. Streams add almost no variance.
     pub(super) turnover: (f64, f64),
@@ -85,7 +85,7 @@ impl Callers {
     /// Their mean number at the present shares.
     pub(super) fn mean_unheld(&self) -> f64 {
         let mean = |caller: &Caller| caller.run.of(Signal::Latency).0 / caller.seconds;
-        self.by_id.values().filter(|caller| caller.seconds > 0.0).map(mean).sum()
+        self.by_id.values().map(Box::as_ref).filter(|caller| caller.seconds > 0.0).map(mean).sum()
     }
 
     /// Takes the calls that are now in progress for streams.
@@ -126,7 +126,7 @@ impl Callers {
     /// Whether all callers have risen from the path's `reference` level, or only some, once their calls show that. Envoy
     /// reports many failures as successes, so it shows nothing.
     pub(super) fn are_all_affected(&self, signal: Signal, reference: f64) -> Option<bool> {
-        let callers = || self.by_id.values().filter(|caller| caller.kind != ClientKind::Envoy);
+        let callers = || self.by_id.values().map(Box::as_ref).filter(|caller| caller.kind != ClientKind::Envoy);
         let level = |of: fn(&Caller) -> Counts| callers().map(of).sum::<Counts>().level(signal);
         // The first seconds of a symptom count as usual for a caller, but not for the path.
         let (offset, excess) = (level(|it| it.usual) - reference, level(|it| it.troubled + it.last) - reference);

@@ -52,7 +52,7 @@ pub(super) struct Capacity {
     pending: Slot,
     /// Oldest first, with the number of the newest.
     #[serde(default, skip_serializing_if = "is_default")]
-    slots: (VecDeque<Slot>, u64),
+    slots: (VecDeque<Packed>, u64),
     /// The highest success rate per endpoint that was carried without trouble.
     #[serde(default, skip_serializing_if = "is_default")]
     proven: Option<Measured>,
@@ -99,6 +99,26 @@ struct Slot {
     /// The service's usual error ratio: answers such as NOT_FOUND are served calls too.
     usual_errors: f64,
     troubled: bool,
+}
+
+/// A [`Slot`] at half its size. The slots are the largest part of a called service's state.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[serde(from = "Slot", into = "Slot")]
+struct Packed([f32; 8], bool);
+
+impl From<Slot> for Packed {
+    fn from(slot: Slot) -> Self {
+        let Slot { issued, succeeded, failed, reporting, utilization, remote, weight, usual_errors, troubled } = slot;
+        let figures = [issued, succeeded, failed, reporting, utilization, remote, weight, usual_errors];
+        Self(figures.map(|figure| (figure as f32).min(f32::MAX)), troubled)
+    }
+}
+
+impl From<Packed> for Slot {
+    fn from(Packed(figures, troubled): Packed) -> Self {
+        let [issued, succeeded, failed, reporting, utilization, remote, weight, usual_errors] = figures.map(f64::from);
+        Self { issued, succeeded, failed, reporting, utilization, remote, weight, usual_errors, troubled }
+    }
 }
 
 impl Slot {
@@ -167,9 +187,9 @@ impl Capacity {
         let number = slot_number(now);
         let previous = std::mem::replace(&mut self.slots.1, number);
         let new = number.saturating_sub(previous).min(if self.slots.0.is_empty() { 1 } else { SLOTS as u64 }) as usize;
-        let unused = pending == Slot::default() && self.slots.0.iter().all(|slot| slot.issued == 0.0);
+        let unused = pending == Slot::default() && self.slots.0.iter().all(|slot| Slot::from(*slot).issued == 0.0);
         if destination.weight <= 0.0 || (unused && self.estimate.is_none()) {
-            self.slots.0.clear();
+            self.slots.0 = VecDeque::new();
             return;
         }
         let slots = &mut self.slots.0;
@@ -180,9 +200,14 @@ impl Capacity {
             troubled,
             ..Slot::default()
         };
-        slots.extend(std::iter::repeat_n(empty, new));
-        slots.drain(..slots.len().saturating_sub(SLOTS));
-        slots.iter_mut().rev().take(SECOND).for_each(|slot| slot.add(&pending));
+        slots.drain(..(slots.len() + new).saturating_sub(SLOTS));
+        slots.reserve_exact(SLOTS - slots.len());
+        slots.extend(std::iter::repeat_n(Packed::from(empty), new));
+        for packed in slots.iter_mut().rev().take(SECOND) {
+            let mut slot = Slot::from(*packed);
+            slot.add(&pending);
+            *packed = slot.into();
+        }
         for measured in [&mut self.learned, &mut self.proven] {
             measured.take_if(|it| now > it.at + EXPIRY || it.generation.is_replaced_by(&destination.endpoints));
         }
@@ -203,15 +228,15 @@ impl Capacity {
     }
 
     /// The complete slots, newest first.
-    fn complete(&self) -> impl Iterator<Item = &Slot> {
-        self.slots.0.iter().rev().skip(SECOND - 1)
+    fn complete(&self) -> impl Iterator<Item = Slot> {
+        self.slots.0.iter().rev().skip(SECOND - 1).copied().map(Slot::from)
     }
 
     fn prove(&mut self, destination: &Destination, now: Duration) {
         if self.complete().take(CARRIED).filter(|slot| !slot.troubled).count() < CARRIED {
             return;
         }
-        let per_endpoint = self.complete().take(CARRIED).map(Slot::served).sum::<f64>() / CARRIED as f64;
+        let per_endpoint = self.complete().take(CARRIED).map(|slot| slot.served()).sum::<f64>() / CARRIED as f64;
         if self.proven.as_ref().is_none_or(|it| per_endpoint >= it.per_endpoint) {
             self.proven = Some(Measured { per_endpoint, at: now, generation: Generation::of(&destination.endpoints) });
         }
@@ -219,28 +244,29 @@ impl Capacity {
 
     /// The highest sustained value of `of`. Just after endpoints come or go, reports still count the calls of the old ones.
     fn peak(&self, of: impl Fn(&Slot) -> f64) -> f64 {
-        let slots: Vec<&Slot> = self.complete().collect();
+        let slots: Vec<Slot> = self.complete().collect();
         let steady =
             slots.windows(SUSTAINED + SECOND).filter(|slots| slots[slots.len() - 1].weight < 1.5 * slots[0].weight);
-        steady.map(|slots| slots[..SUSTAINED].iter().copied().map(&of).sum::<f64>()).fold(0.0, f64::max)
-            / SUSTAINED as f64
+        steady.map(|slots| slots[..SUSTAINED].iter().map(&of).sum::<f64>()).fold(0.0, f64::max) / SUSTAINED as f64
     }
 
     /// How its recent load compares with what it, and `all` of the service's destinations, are known to carry. A path that
     /// flaps also fails and recovers in turn, but at a load that it has carried before. `offered` is one source's calls per
     /// second, which may be too recent to show in the slots. It is too high just after a report.
     pub(super) fn pressure<'a>(&self, offered: f64, all: impl Iterator<Item = &'a Self>) -> Pressure {
-        let Some(Slot { weight, remote, .. }) = self.slots.0.back() else { return Pressure::default() };
+        let Some(Slot { weight, remote, .. }) = self.slots.0.back().copied().map(Slot::from) else {
+            return Pressure::default();
+        };
         let proven = |capacity: &Self| capacity.proven.as_ref().map_or(0.0, |it| it.per_endpoint);
         let (load, served) =
             (self.peak(Slot::load).max((offered / P.unproven_load + remote) / weight), self.peak(Slot::served));
         // The peak of a steady load is about two standard deviations above its mean.
-        let chance = 2.0 * deviation(load, *weight);
+        let chance = 2.0 * deviation(load, weight);
         let near_peak = load * P.unproven_load >= proven(self) && 2.0 * load >= all.map(proven).fold(0.0, f64::max);
         let predicted = near_peak && self.learned.as_ref().is_some_and(|it| load * P.unproven_load >= it.per_endpoint);
         let unproven = predicted || (near_peak && load - chance >= P.unproven_load * proven(self));
         let fits = (predicted || (unproven && served < load - chance)).then_some((served / load).min(1.0));
-        let latest = self.complete().take(SECOND).map(Slot::load).sum::<f64>() / SECOND as f64 / served;
+        let latest = self.complete().take(SECOND).map(|slot| slot.load()).sum::<f64>() / SECOND as f64 / served;
         Pressure { near_peak, unproven, predicted, latest, fits }
     }
 

@@ -42,7 +42,10 @@ pub(super) fn compose(
     if let Some(previous) = previous {
         priorities.iter_mut().skip(usize::from(!weights.is_empty())).for_each(|priority| damp(priority, previous));
     }
-    spoilt(Plan { priorities, ..target.clone() })
+    // The plan is kept for long, so it gets no spare capacity.
+    let priorities = priorities.iter().map(Vec::clone).collect();
+    let Plan { service, client, omitted, .. } = target;
+    spoilt(Plan { service: service.clone(), client: client.clone(), priorities, omitted: omitted.clone() })
 }
 
 fn first_weights(

@@ -47,6 +47,18 @@ pub struct Warming {
 }
 
 impl ServedService {
+    /// Uses the allocations of `other` for the endpoint lists and the policy that are equal.
+    pub(super) fn share_with(&mut self, other: &Self) {
+        for (locality, endpoints) in &mut self.endpoints {
+            if let Some(equal) = other.endpoints.get(locality).filter(|other| *other == endpoints) {
+                *endpoints = equal.clone();
+            }
+        }
+        if self.policy == other.policy {
+            self.policy = other.policy.clone();
+        }
+    }
+
     /// Whether it has an endpoint that may take traffic.
     #[must_use]
     pub fn is_usable(&self) -> bool {

@@ -87,7 +87,9 @@ impl Core {
             backends: BTreeMap::new(),
             remembered: remembered
                 .into_iter()
-                .map(|(key, Remembered { paced, used })| (key, Remembered { paced: paced.after_restart(now), used }))
+                .map(|(key, Remembered { paced, used })| {
+                    (key, Remembered { paced: Arc::unwrap_or_clone(paced).after_restart(now).into(), used })
+                })
                 .collect(),
             backlog: Backlog::default(),
             rotation: Rotation::default(),

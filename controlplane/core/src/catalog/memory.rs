@@ -114,7 +114,7 @@ pub(super) struct Plans {
 #[serde(rename_all = "camelCase")]
 struct PlanEntry {
     key: Key,
-    paced: Paced,
+    paced: Arc<Paced>,
     used: Duration,
     #[serde(default)]
     watched: bool,

@@ -22,7 +22,8 @@ use super::standby_set;
 pub(super) struct Planned {
     /// A hash of the plan that `paced` is moving toward.
     pub(super) target: u64,
-    pub(super) paced: Paced,
+    /// Shared, so that saving all plans copies none.
+    pub(super) paced: Arc<Paced>,
     /// When it must be planned again even if nothing changes.
     pub(super) wake: Option<Duration>,
     pub(super) served: Arc<ServedService>,
@@ -53,7 +54,7 @@ impl Planned {
 pub(super) struct Plans {
     /// The local cluster, whose endpoints need no list.
     cluster: ClusterName,
-    plans: HashMap<Key, Planned>,
+    plans: HashMap<Key, Box<Planned>>,
     /// The plans that have a timer, ordered by its deadline.
     wakes: BTreeSet<(Duration, Key)>,
     /// The plans that have duplicate addresses.
@@ -83,15 +84,15 @@ impl Plans {
     }
 
     pub(super) fn get(&self, key: &Key) -> Option<&Planned> {
-        self.plans.get(key)
+        self.plans.get(key).map(Box::as_ref)
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (&Key, &Planned)> {
-        self.plans.iter()
+        self.plans.iter().map(|(key, planned)| (key, &**planned))
     }
 
     pub(super) fn with_duplicates(&self) -> impl Iterator<Item = (&Key, &Planned)> {
-        self.with_duplicates.iter().filter_map(|key| self.plans.get_key_value(key))
+        self.with_duplicates.iter().filter_map(|key| Some((key, self.get(key)?)))
     }
 
     /// The lists that plans need: the watched ports, as far as their numbers are known.
@@ -127,7 +128,7 @@ impl Plans {
             self.with_duplicates.insert(key.clone());
         }
         let wake = planned.wake;
-        let before = self.plans.insert(key.clone(), planned).and_then(|before| before.wake);
+        let before = self.plans.insert(key.clone(), Box::new(planned)).and_then(|before| before.wake);
         if before == wake {
             return;
         }
@@ -167,7 +168,7 @@ impl Plans {
     }
 
     /// Removes and returns the plans that are not `used`. Unlike other updates, this scans all plans.
-    pub(super) fn take_unused(&mut self, used: &HashSet<Key>) -> Vec<(Key, Planned)> {
+    pub(super) fn take_unused(&mut self, used: &HashSet<Key>) -> Vec<(Key, Box<Planned>)> {
         let unused = self.plans.extract_if(|key, _| !used.contains(key)).collect();
         self.wakes.retain(|(_, key)| used.contains(key));
         self.with_duplicates.retain(|key| used.contains(key));

@@ -55,7 +55,8 @@ pub(super) fn of(plan: &Plan, view: &ServiceView, limits: Option<&BTreeMap<Local
 /// `plan` with only the localities to `keep`.
 pub(super) fn trim(plan: &Plan, keep: impl Fn(&Locality) -> bool) -> Plan {
     let kept = |priority: &Vec<PlannedLocality>| -> Vec<_> {
-        priority.iter().filter(|it| keep(&it.locality)).cloned().collect()
+        // Collecting twice leaves no spare capacity.
+        Vec::from_iter(priority.iter().filter(|it| keep(&it.locality))).into_iter().cloned().collect()
     };
     let priorities = plan.priorities.iter().map(kept).filter(|priority| !priority.is_empty()).collect();
     Plan { service: plan.service.clone(), client: plan.client.clone(), priorities, omitted: plan.omitted.clone() }

@@ -28,6 +28,8 @@ const RECENT: Duration = Duration::from_secs(2);
 /// The maximum number of concurrent probes, and how many of them may be routine.
 const MAX_RUNNING: usize = 128;
 const MAX_ROUTINE: usize = 32;
+/// How many first probes start in one step. After a restart, every destination of every port needs one.
+const FIRST_PER_STEP: usize = 100;
 
 type Target = (PortKey, Locality);
 
@@ -46,6 +48,9 @@ pub(super) struct Probes {
     topology: watch::Receiver<Arc<Topology>>,
     urgent: VecDeque<Target>,
     routine: BTreeSet<Target>,
+    /// The targets that were never probed, and how many of them may still start in this step.
+    first: BTreeSet<Target>,
+    first_allowed: usize,
     running: FuturesUnordered<BoxFuture<'static, Finished>>,
     /// The targets that are urgent or running.
     busy: BTreeSet<Target>,
@@ -67,6 +72,8 @@ impl Probes {
             topology,
             urgent: VecDeque::new(),
             routine: BTreeSet::new(),
+            first: BTreeSet::new(),
+            first_allowed: FIRST_PER_STEP,
             running: FuturesUnordered::new(),
             busy: BTreeSet::new(),
             next_routine: now + ROUTINE_EVERY,
@@ -78,7 +85,7 @@ impl Probes {
     pub(super) fn request(&mut self, key: &PortKey, port: &Port, asked: BTreeSet<Locality>) {
         asked.into_iter().for_each(|destination| self.hurry((key.clone(), destination)));
         let new = port.probes().filter(|(_, probe)| probe.is_none()).map(|(it, _)| (key.clone(), it.clone()));
-        self.routine.extend(new.filter(|target| !self.busy.contains(target)));
+        self.first.extend(new.filter(|target| !self.busy.contains(target)));
     }
 
     /// Queues a probe of `destination` for every port that it has answered, after it stopped answering one of them.
@@ -93,14 +100,16 @@ impl Probes {
 
     fn hurry(&mut self, target: Target) {
         self.routine.remove(&target);
+        self.first.remove(&target);
         if self.busy.insert(target.clone()) {
             self.urgent.push_back(target);
         }
     }
 
-    /// Queues the routine probes if they are due. Each destination gets up to two: from the port with the oldest
+    /// Begins a step. Queues the routine probes if they are due. Each destination gets up to two: from the port with the oldest
     /// successful probe, and from the port with the oldest failed one.
     pub(super) fn schedule(&mut self, ports: &BTreeMap<PortKey, Port>, now: Duration) {
+        self.first_allowed = FIRST_PER_STEP;
         if now < self.next_routine {
             return;
         }
@@ -115,11 +124,16 @@ impl Probes {
         self.routine.extend(oldest.into_iter().map(|((destination, _), (_, key))| (key.clone(), destination.clone())));
     }
 
+    fn next_first(&mut self) -> Option<Target> {
+        self.first_allowed = self.first_allowed.checked_sub(1)?;
+        self.first.pop_first()
+    }
+
     /// Starts waiting probes, up to the concurrency limits.
     pub(super) fn start(&mut self, ports: &BTreeMap<PortKey, Port>, now: Duration) {
         while self.running.len() < MAX_RUNNING {
             if self.urgent.is_empty() && self.running.len() < MAX_ROUTINE {
-                let Some(target) = self.routine.pop_first() else { return };
+                let Some(target) = self.routine.pop_first().or_else(|| self.next_first()) else { return };
                 self.hurry(target);
                 continue;
             }
@@ -248,6 +262,26 @@ mod tests {
             probes.start(&[(key, port)].into(), Duration::ZERO);
             let answered = probes.next().await.answered;
             assert_eq!((answered, start.elapsed().as_millis(), net.dialed.lock().len()), expected);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn first_probes_are_spread_over_steps_and_delay_no_urgent_one() {
+        let net = fake(&["10.0.0.1:80"]);
+        let mut probes = probes_of("use1-a", "127.0.0.1", &net);
+        let ports: BTreeMap<_, _> = (1..=250).map(|port| port_with(port, &["10.0.0.1:80"])).collect();
+        for (key, port) in &ports {
+            let urgent = port.probes().map(|(it, _)| it.clone()).filter(|_| key.port > 240);
+            probes.request(key, port, urgent.collect());
+        }
+        for dialed in [110, 210, 250] {
+            probes.schedule(&ports, Duration::ZERO);
+            probes.start(&ports, Duration::ZERO);
+            while !probes.running.is_empty() {
+                probes.next().await;
+                probes.start(&ports, Duration::ZERO);
+            }
+            assert_eq!(net.dialed.lock().len(), dialed);
         }
     }
 

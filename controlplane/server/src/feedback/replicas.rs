@@ -214,7 +214,7 @@ impl Replicas {
 pub(super) fn put(entries: &mut Entries, key: String, payload: Option<Vec<u8>>) -> bool {
     let differs = entries.get(&key).map(AsRef::as_ref) != payload.as_deref();
     match payload {
-        Some(payload) if differs => drop(entries.insert(key, payload.into())),
+        Some(payload) if differs => drop(entries.insert(key, bytes::Bytes::copy_from_slice(&payload))),
         Some(_) => {}
         None => drop(entries.remove(&key)),
     }

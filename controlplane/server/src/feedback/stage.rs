@@ -59,7 +59,7 @@ pub(super) struct Stage {
     /// The state of each port, as JSON.
     states: Entries,
     /// The queries that this replica's catalog serves, by service.
-    queries: BTreeMap<ServiceId, BTreeSet<Call>>,
+    queries: BTreeMap<ServiceId, Box<[Call]>>,
     /// On the publisher, the other replicas' subscriptions. They make the catalog plan for those clients too.
     held: BTreeMap<ServiceId, Vec<watch::Receiver<Served>>>,
     /// The evidence of all services about each zone, while this replica runs the estimators.
@@ -316,6 +316,7 @@ impl Stage {
             }
             let queries: BTreeSet<Call> =
                 subscriptions.into_iter().map(|it| Call { query: it.query, via: it.via, pod_cluster: None }).collect();
+            let queries = Box::from_iter(queries);
             if self.queries.remove(&service).unwrap_or_default() != queries {
                 self.dirty.services.insert(service.clone());
             }
@@ -393,7 +394,7 @@ impl Stage {
     fn publish(&mut self, now: Duration) {
         let Dirty { ports, mut services, mut shared } = std::mem::take(&mut self.dirty);
         let clients = services.iter().map(|service| {
-            let queries = self.queries.get(service).cloned().unwrap_or_default();
+            let queries = self.queries.get(service).into_iter().flatten().cloned().collect();
             let local_demand = self.local_demand.get(service).cloned().unwrap_or_default();
             (service.clone(), Clients { queries, local_demand })
         });

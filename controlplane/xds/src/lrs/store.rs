@@ -190,7 +190,7 @@ impl std::panic::UnwindSafe for LoadStore {}
 
 #[derive(Debug, Default)]
 pub(super) struct State {
-    series: BTreeMap<SeriesKey, Series>,
+    series: BTreeMap<SeriesKey, Box<Series>>,
     /// The limits on series do not apply to this, so that a full store does not stop path health.
     pub(super) input: Input,
     traffic: Traffic,
@@ -427,7 +427,7 @@ impl Reporter {
                         store.drop_one();
                         continue;
                     };
-                    new.insert(Series::new(now, self, counter, charge))
+                    new.insert(Box::new(Series::new(now, self, counter, charge)))
                 }
             };
             store.reports.fetch_add(1, Ordering::Relaxed);

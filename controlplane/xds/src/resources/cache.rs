@@ -122,7 +122,7 @@ struct Topic {
 struct State {
     /// `None` until the first watcher queries the catalog.
     source: Option<Source>,
-    resources: HashMap<Key, Resource>,
+    resources: HashMap<Key, Box<Resource>>,
     /// When the cause of the latest result reached the catalog. `None` for the first result.
     origin: Option<Instant>,
     /// Whether the topic lost its last watcher and was removed from the cache.
@@ -357,7 +357,14 @@ impl ResourceCache {
             let latest = source.latest.clone();
             let resource = state.resources.entry(key.clone()).or_insert_with(|| {
                 let current = self.shared.build(&key, &parsed, &latest);
-                Resource { parsed, current, revision: 0, watchers: BTreeMap::new(), next: 0, notifying: false }
+                Box::new(Resource {
+                    parsed,
+                    current,
+                    revision: 0,
+                    watchers: BTreeMap::new(),
+                    next: 0,
+                    notifying: false,
+                })
             });
             let lookup = resource.current.clone();
             let number = self.shared.watches.fetch_add(1, Ordering::Relaxed);

@@ -25,14 +25,14 @@ const UNWATCHED: Duration = Duration::from_secs(600);
 /// A plan's saved ramp state, and when it last had a subscriber.
 #[derive(Debug, Clone, PartialEq)]
 pub(in crate::catalog) struct Remembered {
-    pub(in crate::catalog) paced: Paced,
+    pub(in crate::catalog) paced: Arc<Paced>,
     pub(in crate::catalog) used: Duration,
 }
 
 impl Remembered {
     /// The ramp state to resume from when the plan gets a subscriber again.
     fn resumed(&self, now: Duration) -> Paced {
-        let paced = self.paced.clone();
+        let paced = Paced::clone(&self.paced);
         if now.saturating_sub(self.used) < UNWATCHED { paced } else { paced.after_restart(now) }
     }
 }
@@ -68,7 +68,7 @@ impl Core {
             Some(_) => None,
             None => self.remembered.get(key).map(|remembered| remembered.resumed(now)),
         };
-        let previous = before.map(|planned| &planned.paced).or(resumed.as_ref());
+        let previous = before.map(|planned| &*planned.paced).or(resumed.as_ref());
         let (paced, due_in) = pace_with(previous, wanted, &assembled.view, policy, feedback, now);
         let in_use = paced.plan.priorities.iter().flatten().filter(|entry| entry.share > 0.0);
         standby_set.extend(in_use.map(|entry| entry.locality.region.clone()));
@@ -106,7 +106,7 @@ impl Core {
             regions: if everywhere { Selection::all() } else { standby_set.into_iter().collect() },
             further_regions,
             target,
-            paced,
+            paced: Arc::new(paced),
             wake,
             served: Arc::new(served),
             duplicates: duplicates.clone(),

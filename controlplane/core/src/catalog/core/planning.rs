@@ -2,12 +2,14 @@
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use portolan_topology::names::ServiceId;
 
 use super::Core;
 use super::keys::{Key, plan_key};
+use crate::catalog::answer::ServedService;
 use crate::catalog::assemble::Waiting;
 use crate::catalog::call::Call;
 use crate::catalog::observer::Replanned;
@@ -66,7 +68,12 @@ impl Core {
         self.replans += 1;
         let (mut localities, mut replanned) = (1, Vec::new());
         for keys in self.groups(queries, now) {
-            for (planned, key) in self.plan(&keys, now, Waiting::LeftOut).into_iter().zip(keys) {
+            let mut sibling = keys.first().and_then(|key| self.served_for_port(key));
+            for (mut planned, key) in self.plan(&keys, now, Waiting::LeftOut).into_iter().zip(keys) {
+                if let (Some(served), Some(sibling)) = (Arc::get_mut(&mut planned.served), &sibling) {
+                    served.share_with(sibling);
+                }
+                sibling = Some(planned.served.clone());
                 localities += planned.paced.plan.priorities.iter().map(Vec::len).sum::<usize>();
                 let before = self.plans.get(&key);
                 if before.is_none_or(|before| !before.paced.resumes_like(&planned.paced)) {
@@ -75,7 +82,10 @@ impl Core {
                 if !planned.unanswered {
                     self.remembered.remove(&key);
                     let before = before.filter(|before| !before.unanswered).map(|before| before.served.clone());
-                    if key.is_served() && before.as_ref() != Some(&planned.served) {
+                    if let Some(same) = before.as_ref().filter(|before| **before == planned.served) {
+                        // Subscribers keep the answer that they have, so an equal one would be a second copy.
+                        planned.served = same.clone();
+                    } else if key.is_served() {
                         let (after, waited) = (planned.served.clone(), now.saturating_sub(since));
                         replanned.push(Replanned { key: key.plan.clone(), before, after, waited });
                     }
@@ -85,6 +95,12 @@ impl Core {
         }
         self.observers.iter().for_each(|observer| observer.replanned(&replanned));
         localities
+    }
+
+    /// What any subscribed client is served for the port of `key`.
+    fn served_for_port(&self, key: &Key) -> Option<Arc<ServedService>> {
+        let mut calls = self.slots.get(&key.service)?.keys();
+        calls.find_map(|call| Some(self.plans.get(&plan_key(call, key.port))?.served.clone()))
     }
 
     /// The plans of `keys`, which differ only in the client's zone.
