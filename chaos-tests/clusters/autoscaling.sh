@@ -27,14 +27,14 @@ start_external_metrics() {
   west apply --filename - <<END
 apiVersion: v1
 kind: Service
-metadata: {name: adapter, namespace: $check}
+metadata: {name: adapter, namespace: default}
 spec: {type: ExternalName, externalName: localhost}
 ---
 apiVersion: apiregistration.k8s.io/v1
 kind: APIService
 metadata: {name: v1beta1.external.metrics.k8s.io}
 spec: {group: external.metrics.k8s.io, version: v1beta1, groupPriorityMinimum: 100, versionPriority: 100,
-  insecureSkipTLSVerify: true, service: {name: adapter, namespace: $check, port: 8443}}
+  insecureSkipTLSVerify: true, service: {name: adapter, namespace: default, port: 8443}}
 END
 }
 

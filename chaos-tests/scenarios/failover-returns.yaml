@@ -1,4 +1,4 @@
-# The failover region with weight 70 is silent for 15 s. All kinds of client return to it at the control plane's pace.
+# The backends of the failover region with weight 70 are silent for 15 s. All clients return at the control plane's pace.
 apiVersion: portolan.dev/v1alpha1
 kind: Scenario
 metadata: {name: failover-returns}
@@ -18,8 +18,8 @@ spec:
   clients:
     - {service: checkout.shop, within: $zone, rate: 250, kinds: [rust, grpcio, envoy]}
   steps:
-    - {name: fault, at: 8s, partition: {scope: $failover}}
+    - {name: fault, at: 8s, partition: {scope: $failover, what: [backends]}}
     - {name: heal, at: 23s, heal: {}}
-  duration: 140s
+  duration: 113s
   expect:
-    - {name: returns, from: 118s, perKind: true, regionShares: {$failover: 0.7, $other: 0.3}, tolerancePoints: 3}
+    - {name: returns, from: 92s, perKind: true, regionShares: {$failover: 0.7, $other: 0.3}, tolerancePoints: 3}
