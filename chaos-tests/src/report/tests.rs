@@ -41,9 +41,9 @@ fn the_page_is_whole_and_needs_nothing_from_outside() {
     for outside in ["http://", "https://", "src=", "<script", "@import", "url("] {
         assert!(!page.contains(outside), "{outside}");
     }
-    // Three regions' shares, errors, latency; each marks both steps.
+    // Three regions' shares by region and by zone, errors, latency; each marks both steps.
     assert_eq!(page.matches("<svg").count(), 8);
-    assert_eq!(page.matches("class=\"mark\" d=").count(), 10);
+    assert_eq!(page.matches("class=\"mark\" d=").count(), 16);
     assert_eq!(page.matches("<svg").count(), page.matches("</svg>").count());
 }
 

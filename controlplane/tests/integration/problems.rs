@@ -53,8 +53,8 @@ async fn is_reported(running: &Running, mark: char, kind: &str, text: &str) {
     let (status, check) = portolan(running, "check --strict").await;
     assert!(status != 0 && check.lines().any(|line| line.starts_with(mark) && shows(line)), "{check}");
     // The overview is cached briefly.
-    let list = if kind == "no_endpoints" { "outages" } else { "problems" };
-    let is_first = |overview: &serde_json::Value| overview[list][0].as_str().is_some_and(shows);
+    let first = if kind == "no_endpoints" { "/outages/0/text" } else { "/problems/0" };
+    let is_first = |overview: &serde_json::Value| overview.pointer(first).and_then(|it| it.as_str()).is_some_and(shows);
     until_json(running, "/api/v1/dashboard/overview", "the dashboard lists the problem first", is_first).await;
     let (_, metrics) = get(running.addresses().metrics, "/metrics").await;
     let active = metrics.lines().filter(|line| line.starts_with("portolan_problems") && !line.ends_with(" 0.0"));

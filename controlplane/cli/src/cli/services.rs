@@ -13,7 +13,7 @@ use super::{Failure, render};
 #[derive(Debug, Args)]
 pub(super) struct ListServices {
     /// Only services whose NAME.NAMESPACE contains this text
-    #[arg(value_name = "TEXT")]
+    #[arg(long, value_name = "TEXT")]
     name: Option<String>,
     /// Only services in these namespaces. -n selects the control plane's own namespace instead
     #[arg(long, value_name = "NAMESPACE", value_delimiter = ',')]

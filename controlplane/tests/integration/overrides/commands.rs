@@ -158,9 +158,12 @@ async fn bad_input_is_explained_and_changes_nothing() {
 async fn services_are_filtered_by_name_namespace_and_health() {
     let (site, east) = east().await;
     let lists = async |flags: &str| east.ok(&format!("portolan services {flags}")).await.contains("a.shop");
-    for (flags, expected) in
-        [("A.sh", true), ("cart", false), ("--in-namespace bank,shop", true), ("--in-namespace sho -o json", false)]
-    {
+    for (flags, expected) in [
+        ("--name A.sh", true),
+        ("--name cart", false),
+        ("--in-namespace bank,shop", true),
+        ("--in-namespace sho -o json", false),
+    ] {
         assert_eq!(lists(flags).await, expected, "{flags}");
     }
     for (ready, state) in [(2, "healthy"), (1, "degraded"), (0, "down")] {

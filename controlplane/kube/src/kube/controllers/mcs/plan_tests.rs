@@ -336,6 +336,8 @@ fn a_cluster_goes_when_it_is_dead_or_has_left_and_not_for_silence() {
 fn an_import_and_its_address_outlive_the_only_cluster_until_that_has_left() {
     let mut world = World::new();
     world.exports("use1-b", export(5, 80), &["10.0.1.1:8080"]);
+    let derived = world.plan().services.into_keys().next().unwrap();
+    world.given.addresses.insert(derived, vec!["10.96.0.9".to_owned()]);
     let alive = world.plan();
     world.gossiped("use1-b", |gossiped| gossiped.liveness = Liveness::Failed);
     let dead = world.plan();
