@@ -53,6 +53,7 @@ pub fn history(seed: u64) -> History {
 
     let now = |event| Step { wait: 0, event };
     let mut steps: Vec<Step> = draw.setup().into_iter().map(now).collect();
+    let after_setup = steps.len();
     let count = draw.rng.random_range(2..=6);
     let mut features: Vec<Feature> = FEATURES.sample(&mut draw.rng, count).copied().collect();
     // Most invariants apply only while something moves calls.
@@ -69,6 +70,12 @@ pub fn history(seed: u64) -> History {
     }
     let renewed = Event::Renew { cluster: draw.one_of(&draw.calls.clone()).cluster };
     steps.extend([Event::Settle, Event::Heal, Event::Settle, renewed].map(now));
+    // That a deployment moves no calls can be checked only without faults, which is rare later on.
+    if let Some(Call { service, cluster, .. }) = draw.maybe(0.3, |it| it.one_of(&it.calls.clone())) {
+        let surge = Event::Surge { service: service.clone(), cluster, pods: 6 };
+        let event = draw.one_of(&[surge, Event::Rollout { service, cluster }]);
+        steps.splice(after_setup..after_setup, [Step { wait: 25, event }, Step { wait: 10, event: Event::Settle }]);
+    }
     History { seed, clusters: draw.clusters, steps }
 }
 

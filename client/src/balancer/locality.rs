@@ -43,6 +43,8 @@ pub(super) struct Past {
     /// The locality's fraction of priority 0 by assigned weight, 0 to 1. `usual_part` is its last value at full share.
     part: f64,
     usual_part: f64,
+    /// The part that the control plane has returned in steps since the locality failed.
+    paced_part: f64,
     pub(super) newcomers: Newcomers,
 }
 
@@ -52,17 +54,28 @@ const SLOW: f32 = 2.0;
 /// floor, and nearly all of it would return in the last step. A recovered locality's estimate also starts here, because
 /// newly started processes are usually slow and one fast response proves little.
 const SLOWEST: f32 = 4.0;
+/// A larger rise of a locality's part is not a step of a ramp. Path health adds up to 30 points.
+const LARGEST_STEP: f64 = 1.0 / 3.0;
 
 impl Past {
     /// Takes the locality's fraction of priority 0 from a new assignment.
     ///
-    /// A control plane that took the whole share away and now returns some of it has had its own hold-down, and runs its own
-    /// ramp. The client's would start later, and add to them.
+    /// A control plane that took the whole share away and returns it in steps has had its own hold-down, so the client follows
+    /// it. After a jump, as from a restarted control plane that missed the outage, the rest follows the client's ramp.
     pub(super) fn assign(&mut self, part: f64) {
-        if self.part == 0.0 && 0.0 < part && part < self.usual_part && self.presence != Presence::Whole {
-            self.presence = Presence::New;
-        }
+        let reached = if matches!(self.presence, Presence::Returning { .. }) { self.paced_part } else { 0.0 };
+        let is_step = part <= reached + LARGEST_STEP && (self.part > 0.0 || part < self.usual_part);
+        let follows = is_step && self.part <= self.paced_part;
+        self.paced_part = if follows { part } else { self.paced_part.min(part) };
         self.part = part;
+    }
+
+    /// See [`Presence::observe`].
+    pub(super) fn observe(&mut self, usable: bool, dead: bool, now: Instant, failback: Failback) {
+        if dead && !matches!(self.presence, Presence::Dead { .. }) {
+            self.paced_part = 0.0;
+        }
+        self.presence = self.presence.observe(usable, dead, now, failback);
     }
 
     /// Records the median endpoint latency, in seconds, over an interval of `passed`. `None` means no responses.
@@ -92,8 +105,8 @@ impl Past {
     /// therefore divided by the square of the slowdown. This penalty fades along the ramp, so at the end the locality
     /// gets its full weight however slow it is. Without latency measurements, only the ramp progress applies.
     ///
-    /// The fraction refers to the locality's former weight. If the control plane ramps the weight up too, the slower
-    /// ramp applies. Their product would leave too few requests to show that it is healthy, and end in a jump.
+    /// The fraction refers to the locality's former weight. Beyond `paced_part`, the slower of this ramp and the
+    /// control plane's applies. Their product would leave too few requests to show that it is healthy, and end in a jump.
     pub(super) fn fraction(&self, now: Instant, failback: Failback) -> f64 {
         let climbed = self.presence.fraction(now, failback);
         let of_usual = match (self.presence, self.usual.zip(self.since_back)) {
@@ -104,7 +117,8 @@ impl Past {
             _ => climbed,
         };
         let is_held_back = self.part > 0.0 && self.part < self.usual_part;
-        if is_held_back { (of_usual * self.usual_part / self.part).min(1.0) } else { of_usual }
+        let own = if is_held_back { (of_usual * self.usual_part / self.part).min(1.0) } else { of_usual };
+        if self.part > 0.0 { own.max(self.paced_part / self.part) } else { own }
     }
 }
 

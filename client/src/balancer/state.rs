@@ -439,8 +439,7 @@ impl<T> State<T> {
             self.localities.iter_mut().for_each(|locality| locality.past.presence = Presence::New);
         }
         for locality in &mut self.localities {
-            locality.past.presence =
-                locality.past.presence.observe(locality.is_usable(), locality.is_dead(), now, failback);
+            locality.past.observe(locality.is_usable(), locality.is_dead(), now, failback);
             let carries = assignment.carries(locality.priority, locality.available(), locality.total);
             tiers[locality.priority as usize]
                 .capacities

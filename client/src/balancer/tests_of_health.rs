@@ -438,18 +438,20 @@ async fn of_the_control_plane_s_ramp_and_the_client_s_own_the_slower_holds() {
 
 #[tokio::test(start_paused = true)]
 async fn a_failback_that_the_control_plane_paces_gets_no_second_hold_down() {
-    // A control plane that returns the whole share at once has no ramp of its own.
-    for (planned, expected) in [(10, 0.1), (70, 0.0)] {
+    // A control plane that jumps to the whole share has no ramp of its own.
+    for (steps, expected) in [(&[10][..], 0.1), (&[10, 40, 70], 0.7), (&[70], 0.0), (&[10, 70], 0.1)] {
         let balancer = ready(&[&[("a", 70, &[(1, 1, OK)]), ("b", 30, &[(2, 1, OK)])]]);
         idle(&balancer, 2).await;
         balancer
             .assign(Arc::new(assignment(&[&[("b", 1, &[(2, 1, OK)])], &[("a", 1, &[(1, 1, OK)])]])), Instant::now());
         idle(&balancer, 15).await;
         restart(&balancer, 1);
-        let plan = assignment(&[&[("a", planned, &[(1, 1, OK)]), ("b", 100 - planned, &[(2, 1, OK)])]]);
-        balancer.assign(Arc::new(plan), Instant::now());
+        for &planned in steps {
+            let plan = assignment(&[&[("a", planned, &[(1, 1, OK)]), ("b", 100 - planned, &[(2, 1, OK)])]]);
+            balancer.assign(Arc::new(plan), Instant::now());
+        }
         let share = balancer.explain(Instant::now())[0].share;
-        assert!((share - expected).abs() < 1e-9, "{planned}% are planned: {share}");
+        assert!((share - expected).abs() < 1e-9, "{steps:?}% are planned: {share}");
     }
 }
 
