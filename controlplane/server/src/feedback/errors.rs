@@ -22,6 +22,8 @@ const USUAL_SECONDS: f64 = 600.0;
 const LEARN_SECONDS: u32 = 30;
 /// After this long, the risen ratio becomes the usual one, unless most calls fail.
 const ACCEPT_SECONDS: u32 = 3600;
+/// Failures without any success in this many seconds are reported, whatever is usual: a restarted replica has seen nothing else.
+const ALL_FAILED_SECONDS: u32 = 20;
 
 /// The error ratios of the names that this replica's clients call.
 #[derive(Debug, Default)]
@@ -49,7 +51,8 @@ impl Errors {
         let mut rises = Vec::new();
         self.0.retain(|name, history| {
             let recent = history.step();
-            if history.risen_for >= Some(CONFIRM_SECONDS) {
+            let all_fail = history.failing_for >= ALL_FAILED_SECONDS && recent.failed > 0.0;
+            if all_fail || history.risen_for >= Some(CONFIRM_SECONDS) {
                 rises.push(Rise { name: name.clone(), recent: recent.ratio(), usual: history.usual.ratio() });
             }
             recent.total() + history.usual.total() >= 1.0
@@ -69,6 +72,8 @@ struct History {
     age: u32,
     /// During a rise, how many of its seconds had more errors than usual.
     risen_for: Option<u32>,
+    /// How many seconds since the last success had failures.
+    failing_for: u32,
 }
 
 impl History {
@@ -76,6 +81,8 @@ impl History {
     fn step(&mut self) -> Calls {
         self.age = self.age.saturating_add(1);
         let newest = std::mem::take(&mut self.current);
+        self.failing_for =
+            if newest.succeeded > 0.0 { 0 } else { self.failing_for.saturating_add(u32::from(newest.failed > 0.0)) };
         self.recent.push_back(newest);
         let expired = Calls::sum(std::iter::from_fn(|| {
             let (seconds, rest) = (self.recent.len(), Calls::sum(self.recent.iter().skip(1).copied()));
@@ -168,9 +175,17 @@ mod tests {
     }
 
     #[test]
+    fn calls_that_have_all_failed_since_the_start_are_reported_until_one_succeeds() {
+        let errors = &mut Errors::default();
+        assert_eq!(run(errors, 19, 50, 50), 0);
+        assert_eq!(run(errors, 4000, 50, 50), 4000);
+        assert_eq!(run(errors, 60, 50, 0), 0);
+    }
+
+    #[test]
     fn a_steady_error_rate_is_no_rise() {
         let mut rng = StdRng::seed_from_u64(1);
-        for (calls, ratio) in [(2, 0.5), (10, 0.1), (50, 0.3), (50, 0.8), (50, 1.0)] {
+        for (calls, ratio) in [(2, 0.5), (10, 0.1), (50, 0.3), (50, 0.8), (50, 0.98)] {
             let errors = &mut Errors::default();
             for second in 0..3600 {
                 let failed = (0..calls).map(|_| u64::from(rng.random_bool(ratio))).sum();

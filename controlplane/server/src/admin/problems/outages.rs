@@ -122,7 +122,8 @@ fn no_endpoints(Unserved { name, cluster, cause }: Unserved) -> (String, String)
 }
 
 fn errors_rising(Rise { name, recent, usual }: Rise) -> (String, String) {
-    (name.to_string(), format!("{name} fails {:.0}% of its calls, up from {:.0}%", 100.0 * recent, 100.0 * usual))
+    let before = if usual < recent { format!(", up from {:.0}%", 100.0 * usual) } else { String::new() };
+    (name.to_string(), format!("{name} fails {:.0}% of its calls{before}", 100.0 * recent))
 }
 
 #[cfg(test)]
