@@ -11,7 +11,7 @@ use prost::Message;
 
 use crate::disk::{Disk, Journal};
 use crate::error::StartError;
-use crate::gossip::key::{Key, Names};
+use crate::gossip::key::Key;
 use crate::gossip::state::{GossipState, Incoming, split};
 use crate::gossip::value;
 use crate::proto;
@@ -154,7 +154,7 @@ fn read_gossip(parts: &[Vec<u8>]) -> Result<GossipState, String> {
         }
         values.extend(stored.facts.into_iter().chain(stored.records));
     }
-    let (mut gossip, mut names) = (GossipState::default(), Names::default());
+    let mut gossip = GossipState::default();
     for stored in values {
         let key = stored.key.parse().map_err(|error| format!("{error}"))?;
         let mut value = value::decode(&stored.value).map_err(|error| error.to_string())?;
@@ -162,7 +162,7 @@ fn read_gossip(parts: &[Vec<u8>]) -> Result<GossipState, String> {
         let recovering =
             if let Some(Body::Counts(counts)) = &mut value.body { counts.recovering_millis.take() } else { None };
         let raw = recovering.map_or(stored.value, |_| value.encode_to_vec().into());
-        gossip.apply(Incoming { key: names.share(key), value, raw });
+        gossip.apply(Incoming { key, value, raw });
     }
     Ok(gossip)
 }

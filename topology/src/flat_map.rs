@@ -5,11 +5,23 @@ use std::ops::Index;
 use std::slice;
 
 /// A map stored as an exactly sized slice, sorted by key. A `BTreeMap` allocates room for eleven entries even for one.
-/// The set of keys is fixed: build a `BTreeMap` and convert it.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+/// Adding or removing a key moves all entries, so convert a large map from a `BTreeMap` or an iterator.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FlatMap<K, V>(Box<[(K, V)]>);
 
+impl<K, V> Default for FlatMap<K, V> {
+    fn default() -> Self {
+        Self(Box::default())
+    }
+}
+
 impl<K, V> FlatMap<K, V> {
+    /// The number of entries.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.0.len()
+    }
+
     /// Whether it has no entries.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -21,6 +33,16 @@ impl<K, V> FlatMap<K, V> {
         self.into_iter()
     }
 
+    /// The entries in key order, with mutable values.
+    pub fn iter_mut(&mut self) -> impl Iterator<Item = (&K, &mut V)> {
+        self.0.iter_mut().map(|(key, value)| (&*key, value))
+    }
+
+    /// The keys in order.
+    pub fn keys(&self) -> impl Iterator<Item = &K> {
+        self.0.iter().map(|(key, _)| key)
+    }
+
     /// The values in key order.
     pub fn values(&self) -> impl Iterator<Item = &V> {
         self.0.iter().map(|(_, value)| value)
@@ -30,14 +52,70 @@ impl<K, V> FlatMap<K, V> {
     pub fn values_mut(&mut self) -> impl Iterator<Item = &mut V> {
         self.0.iter_mut().map(|(_, value)| value)
     }
+
+    /// Removes the entries for which `keep` returns false.
+    pub fn retain(&mut self, mut keep: impl FnMut(&K, &mut V) -> bool) {
+        self.edit(|entries| entries.retain_mut(|(key, value)| keep(key, value)));
+    }
+
+    fn edit<R>(&mut self, edit: impl FnOnce(&mut Vec<(K, V)>) -> R) -> R {
+        let mut entries = std::mem::take(&mut self.0).into_vec();
+        let result = edit(&mut entries);
+        self.0 = entries.into_boxed_slice();
+        result
+    }
 }
 
 impl<K: Ord, V> FlatMap<K, V> {
     /// The value of `key`.
     #[must_use]
     pub fn get(&self, key: &K) -> Option<&V> {
-        let at = self.0.binary_search_by(|(known, _)| known.cmp(key)).ok()?;
-        self.0.get(at).map(|(_, value)| value)
+        Some(&self.0[self.position(key).ok()?].1)
+    }
+
+    /// The value of `key`, for changing it.
+    pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
+        Some(&mut self.0[self.position(key).ok()?].1)
+    }
+
+    /// The value of `key`, which is added if it is absent.
+    pub fn get_or_insert_with(&mut self, key: &K, new: impl FnOnce() -> V) -> &mut V
+    where
+        K: Clone,
+    {
+        let at = self.position(key).unwrap_or_else(|at| {
+            self.insert_at(at, key.clone(), new());
+            at
+        });
+        &mut self.0[at].1
+    }
+
+    /// Sets the value of `key`, and returns the previous one.
+    pub fn insert(&mut self, key: K, value: V) -> Option<V> {
+        match self.position(&key) {
+            Ok(at) => Some(std::mem::replace(&mut self.0[at].1, value)),
+            Err(at) => {
+                self.insert_at(at, key, value);
+                None
+            }
+        }
+    }
+
+    /// Removes `key`, and returns its value.
+    pub fn remove(&mut self, key: &K) -> Option<V> {
+        let at = self.position(key).ok()?;
+        Some(self.edit(|entries| entries.remove(at).1))
+    }
+
+    fn insert_at(&mut self, at: usize, key: K, value: V) {
+        self.edit(|entries| {
+            entries.reserve_exact(1);
+            entries.insert(at, (key, value));
+        });
+    }
+
+    fn position(&self, key: &K) -> Result<usize, usize> {
+        self.0.binary_search_by(|(known, _)| known.cmp(key))
     }
 
     /// Whether it has an entry for `key`.
@@ -107,5 +185,26 @@ mod tests {
         assert_eq!(map, FlatMap::from([(80, "a"), (443, "b")]));
         assert_eq!(map.iter().collect::<Vec<_>>(), [(&80, &"a"), (&443, &"b")]);
         assert_eq!((map.get(&443), map.get(&81), map[&80]), (Some(&"b"), None, "a"));
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn edits_have_the_same_effect_as_on_a_btree_map(edits: Vec<(u8, u8, u8)>) {
+            let (mut flat, mut tree) = (FlatMap::default(), BTreeMap::new());
+            for (edit, key, value) in edits {
+                let key = key % 16;
+                match edit % 5 {
+                    0 | 1 => assert_eq!(flat.insert(key, value), tree.insert(key, value)),
+                    2 => assert_eq!(flat.get_or_insert_with(&key, || value), tree.entry(key).or_insert(value)),
+                    3 => assert_eq!(flat.remove(&key), tree.remove(&key)),
+                    _ => {
+                        flat.retain(|known, _| *known != key);
+                        tree.remove(&key);
+                    }
+                }
+                assert_eq!(flat.get_mut(&key), tree.get_mut(&key));
+                assert!(flat.iter().eq(&tree));
+            }
+        }
     }
 }

@@ -11,6 +11,7 @@ pub mod duration;
 pub mod estimate;
 pub mod feedback;
 pub mod flat_map;
+mod intern;
 pub mod ladder;
 pub mod names;
 pub mod plan;

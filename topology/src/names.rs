@@ -2,14 +2,13 @@
 //!
 //! A name is validated on construction and is cheap to clone.
 
-use std::cell::RefCell;
-use std::cmp::Ordering;
 use std::fmt;
 use std::str::FromStr;
-use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
+
+use crate::intern::Text;
 
 /// Why a text is not a name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -73,51 +72,21 @@ pub(crate) fn check_subdomain(kind: &'static str, text: &str) -> Result<(), Name
     text.split('.').try_for_each(|label| check_label(kind, label))
 }
 
-/// A name's text. The pointer takes one word instead of two, because every plan and index holds many.
-type Text = Arc<Box<str>>;
-
-/// Reuses the allocation of an equal name that this thread made recently. A fixed table needs no lock and cannot leak.
-fn shared(text: &str) -> Text {
-    const SLOTS: usize = 1024;
-    thread_local!(static RECENT: RefCell<Vec<Option<Text>>> = RefCell::new(vec![None; SLOTS]));
-    let allocate = || Arc::new(Box::from(text));
-    let recent = RECENT.try_with(|recent| {
-        let slot = &mut recent.borrow_mut()[xxh3_64(text.as_bytes()) as usize % SLOTS];
-        slot.take_if(|other| ***other != *text);
-        slot.get_or_insert_with(allocate).clone()
-    });
-    recent.unwrap_or_else(|_| allocate())
-}
-
 macro_rules! label {
     ($(#[$doc:meta])* $name:ident, $kind:literal) => {
         label!($(#[$doc])* $name, $kind, check_label, "Checks `text` as a DNS label.");
     };
     ($(#[$doc:meta])* $name:ident, $kind:literal, $check:ident, $rule:literal) => {
         $(#[$doc])*
-        #[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+        #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         #[serde(try_from = "String", into = "String")]
         pub struct $name(Text);
-
-        impl Ord for $name {
-            /// The order of the text. Names are short and often shared, so this is faster than a call to `memcmp`.
-            #[inline]
-            fn cmp(&self, other: &Self) -> Ordering {
-                if Arc::ptr_eq(&self.0, &other.0) { Ordering::Equal } else { self.0.bytes().cmp(other.0.bytes()) }
-            }
-        }
-
-        impl PartialOrd for $name {
-            fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-                Some(self.cmp(other))
-            }
-        }
 
         impl $name {
             #[doc = $rule]
             pub fn new(text: impl AsRef<str>) -> Result<Self, NameError> {
                 $check($kind, text.as_ref())?;
-                Ok(Self(shared(text.as_ref())))
+                Ok(Self(Text::new(text.as_ref())))
             }
 
             /// The name as text.
@@ -189,7 +158,7 @@ impl ZoneName {
         let Some((region, zone)) = text.split_once(':') else { return Self::new(text) };
         check_label("region", region)?;
         check_label_value("zone", zone)?;
-        Ok(Self(shared(text)))
+        Ok(Self(Text::new(text)))
     }
 
     /// Whether `reference`, which is `ZONE` or `REGION:ZONE`, matches this zone of `region`.
@@ -212,7 +181,7 @@ impl ZoneName {
         }
         let plain = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '-' };
         let prefix: String = self.0.chars().take(54).map(plain).collect();
-        Self(shared(&format!("{prefix}-{:08x}", xxh3_64(self.0.as_bytes()) >> 32)))
+        Self(Text::new(&format!("{prefix}-{:08x}", xxh3_64(self.0.as_bytes()) >> 32)))
     }
 }
 
@@ -220,7 +189,7 @@ impl NetworkName {
     /// The network of clusters that do not specify one.
     #[must_use]
     pub fn default_network() -> Self {
-        Self(shared("default"))
+        Self(Text::new("default"))
     }
 }
 
@@ -239,7 +208,7 @@ impl ServiceId {
         let (name, namespace) = (name.as_ref(), namespace.as_ref());
         check_label("service", name)?;
         check_label("namespace", namespace)?;
-        Ok(Self(shared(&format!("{namespace} {name}"))))
+        Ok(Self(Text::new(&[namespace, " ", name].concat())))
     }
 
     /// The Service's own name, `checkout`.
@@ -365,15 +334,6 @@ mod tests {
         assert!(labels.iter().all(ZoneName::is_dns_label) && labels.contains(&zones[1]));
         for invalid in ["", "a b", "_a", "a.", "a/b", "east:0", &format!("{long}Z")] {
             assert!(ZoneName::new(invalid).is_err(), "{invalid}");
-        }
-    }
-
-    #[test]
-    fn equal_names_share_their_text_and_colliding_ones_stay_apart() {
-        for text in (0..5000).map(|number| format!("zone-{number}")) {
-            let (first, second) = (ZoneName::new(&text).unwrap(), ZoneName::new(&text).unwrap());
-            assert_eq!(first.as_str(), text);
-            assert!(Arc::ptr_eq(&first.0, &second.0));
         }
     }
 }

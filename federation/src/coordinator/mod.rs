@@ -188,7 +188,7 @@ impl Coordinator {
         let mut services: Option<tracked::Receiver<LocalServices, ServiceId>> = None;
         let mut wanted: Option<watch::Receiver<BTreeSet<ServicePort>>> = None;
         let mut wanted_from: Option<watch::Receiver<Wanted>> = None;
-        let mut own_records = self.shared.replicas.exchange.own_records();
+        let mut own_records = self.shared.replicas.exchange.own_records().snapshots();
         let mut look = interval(LOOK);
         look.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut save = interval(SAVE_EVERY);
@@ -348,7 +348,7 @@ impl Coordinator {
         // While a start is pending, the running instance has the previous epoch. The next one republishes everything.
         let Some(node) = node.filter(|_| self.role.is_publisher() && !self.role.is_starting()) else { return };
         let (demand, nacked) = (self.outputs.demand.borrow().clone(), *self.outputs.nacked.borrow());
-        let records = self.shared.replicas.exchange.own_records().borrow().clone();
+        let records = || self.shared.replicas.exchange.own_records();
         self.publication.advertise(self.builds.combined().to_proto(), records);
         let mut changed = Selection::default();
         node.set(|set| changed = self.publication.publish(&demand, nacked, now, set)).await;

@@ -18,10 +18,11 @@ use parking_lot::Mutex;
 use portolan_topology::names::{ClusterName, NodeName};
 use tokio::sync::{mpsc, watch};
 
+use self::snapshot::Name;
 pub(crate) use self::snapshot::Topics;
 pub use self::snapshot::{Entries, Snapshot};
-use crate::proto;
 use crate::proto::follow_response::Frame;
+use crate::{proto, tracked};
 
 /// The largest payload of a message, in bytes.
 pub const MAX_MESSAGE: usize = 4 << 20;
@@ -37,6 +38,9 @@ pub const TRAFFIC: &str = "traffic";
 const OUTGOING: usize = 16;
 /// Messages of one topic that may wait for its receiver.
 const INCOMING: usize = 64;
+
+/// What this replica shares or gossips, with its changes.
+pub(crate) type OwnEntries = tracked::Receiver<Topics, Name>;
 
 /// This replica's relation to the cluster's publisher.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -73,9 +77,9 @@ struct Inner {
     receivers: Mutex<BTreeMap<&'static str, mpsc::Sender<Message>>>,
     /// The queue of each other replica's latest stream.
     outgoing: Mutex<BTreeMap<NodeName, mpsc::Sender<proto::TopicMessage>>>,
-    own_state: watch::Sender<Topics>,
+    own_state: tracked::Sender<Topics, Name>,
     shared: watch::Sender<Arc<Snapshot<NodeName>>>,
-    own_records: watch::Sender<Topics>,
+    own_records: tracked::Sender<Topics, Name>,
     records: watch::Sender<Arc<Snapshot<ClusterName>>>,
 }
 
@@ -118,7 +122,13 @@ impl Exchange {
     /// Replaces what this replica shares with the others in `topic`. Only changed keys are sent, and a replica that
     /// connects receives all of them at once.
     pub fn share(&self, topic: &'static str, entries: Entries) {
-        self.0.own_state.send_if_modified(|topics| topics.set(topic, entries));
+        self.0.own_state.edit(|topics| topics.edit(topic, topics.edits(topic, entries)));
+    }
+
+    /// Like [`Exchange::share`], but only sets or removes some keys, at a cost that does not depend on the others.
+    #[doc(hidden)]
+    pub fn share_edits(&self, topic: &'static str, edits: Vec<(String, Option<Bytes>)>) {
+        self.0.own_state.edit(|topics| topics.edit(topic, edits));
     }
 
     /// What the other replicas share. A replica is listed while it is connected.
@@ -135,7 +145,14 @@ impl Exchange {
     /// If `topic` contains a slash.
     pub fn gossip(&self, topic: &'static str, entries: Entries) {
         assert!(!topic.contains('/'), "the topic `{topic}` contains a slash");
-        self.0.own_records.send_if_modified(|topics| topics.set(topic, entries));
+        self.0.own_records.edit(|topics| topics.edit(topic, topics.edits(topic, entries)));
+    }
+
+    /// Like [`Exchange::share_edits`], for records.
+    #[doc(hidden)]
+    pub fn gossip_edits(&self, topic: &'static str, edits: Vec<(String, Option<Bytes>)>) {
+        assert!(!topic.contains('/'), "the topic `{topic}` contains a slash");
+        self.0.own_records.edit(|topics| topics.edit(topic, edits));
     }
 
     /// The records of the other clusters. Those of a failed cluster are kept until it leaves the topology.
@@ -145,7 +162,7 @@ impl Exchange {
     }
 
     /// The records to gossip while this replica is the publisher.
-    pub(crate) fn own_records(&self) -> watch::Receiver<Topics> {
+    pub(crate) fn own_records(&self) -> OwnEntries {
         self.0.own_records.subscribe()
     }
 
@@ -188,17 +205,13 @@ impl Exchange {
     pub(crate) fn feed(&self, to: &NodeName) -> Feed {
         let (queue, messages) = mpsc::channel(OUTGOING);
         self.0.outgoing.lock().insert(to.clone(), queue);
-        let mut state = self.0.own_state.subscribe();
-        state.mark_changed();
-        Feed { state, sent: None, messages }
+        Feed { state: self.0.own_state.subscribe(), messages }
     }
 }
 
 /// Produces the exchange's frames for one stream to another replica.
 pub(crate) struct Feed {
-    state: watch::Receiver<Topics>,
-    /// The state that the stream has carried so far.
-    sent: Option<Topics>,
+    state: OwnEntries,
     messages: mpsc::Receiver<proto::TopicMessage>,
 }
 
@@ -207,12 +220,10 @@ impl Feed {
     pub(crate) async fn next(&mut self) -> Frame {
         tokio::select! {
             biased;
-            Ok(()) = self.state.changed() => {
-                let now = self.state.borrow_and_update().clone();
-                let before = self.sent.replace(now.clone());
-                let whole = before.is_none();
-                Frame::Shared(proto::SharedState { whole, entries: now.since(&before.unwrap_or_default()) })
-            }
+            true = self.state.changed() => Frame::Shared(self.state.read(|topics, changed| match changed.keys() {
+                Some(names) => proto::SharedState { whole: false, entries: topics.entries(names.iter().cloned()) },
+                None => proto::SharedState { whole: true, entries: topics.entries(topics.names()) },
+            })),
             Some(message) = self.messages.recv() => Frame::Message(message),
             else => std::future::pending().await,
         }

@@ -4,12 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use portolan_topology::changes::changes;
+use portolan_topology::changes::{Selection, changes, put};
 
 use crate::proto;
 
 /// The payloads of one topic, by key.
 pub type Entries = BTreeMap<String, Bytes>;
+
+/// The topic and key of an entry.
+pub(crate) type Name = (String, String);
 
 /// One owner's entries, by topic. No topic is empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -17,7 +20,7 @@ pub(crate) struct Topics(BTreeMap<String, Arc<Entries>>);
 
 impl Topics {
     /// Replaces the entries of a topic, and returns whether they differ. Unchanged entries keep their allocation.
-    pub(crate) fn set(&mut self, topic: &str, entries: Entries) -> bool {
+    fn set(&mut self, topic: &str, entries: Entries) -> bool {
         if entries.is_empty() {
             return self.0.remove(topic).is_some();
         }
@@ -40,17 +43,29 @@ impl Topics {
         topics.into_iter().fold(removed, |changed, (topic, entries)| self.set(topic, entries) || changed)
     }
 
-    /// The changes that turn `before` into `self`.
-    pub(crate) fn since(&self, before: &Self) -> Vec<proto::TopicEntry> {
-        let topics = changes(&before.0, &self.0, Arc::ptr_eq);
-        let entries = topics.flat_map(|topic| {
-            entry_changes(topic.before, topic.now).map(move |(key, payload)| proto::TopicEntry {
-                topic: topic.key.clone(),
-                key: key.to_owned(),
-                payload: payload.cloned(),
-            })
-        });
-        entries.collect()
+    /// The edits that make `entries` the content of `topic`.
+    pub(crate) fn edits(&self, topic: &str, entries: Entries) -> Vec<(String, Option<Bytes>)> {
+        let now = Arc::new(entries);
+        entry_changes(self.0.get(topic), Some(&now)).map(|(key, payload)| (key.to_owned(), payload.cloned())).collect()
+    }
+
+    /// Sets or removes entries of `topic`, and returns those that this changed.
+    pub(crate) fn edit(&mut self, topic: &str, edits: Vec<(String, Option<Bytes>)>) -> Selection<Name> {
+        let entries = Arc::make_mut(self.0.entry(topic.to_owned()).or_default());
+        let changed = edits.into_iter().filter(|(key, payload)| put(entries, key.clone(), payload.clone()) != *payload);
+        let changed = changed.map(|(key, _)| (topic.to_owned(), key)).collect();
+        self.0.retain(|_, entries| !entries.is_empty());
+        changed
+    }
+
+    pub(crate) fn names(&self) -> impl Iterator<Item = Name> {
+        self.0.iter().flat_map(|(topic, entries)| entries.keys().map(move |key| (topic.clone(), key.clone())))
+    }
+
+    /// The entries of `names`. An absent one has no payload.
+    pub(crate) fn entries(&self, names: impl IntoIterator<Item = Name>) -> Vec<proto::TopicEntry> {
+        let entry = |(topic, key): Name| proto::TopicEntry { payload: self.get(&topic, &key).cloned(), topic, key };
+        names.into_iter().map(entry).collect()
     }
 
     /// The payload of `key` in `topic`.
@@ -58,7 +73,7 @@ impl Topics {
         self.0.get(topic)?.get(key)
     }
 
-    /// Applies the result of [`Topics::since`].
+    /// Applies the result of [`Topics::entries`].
     pub(crate) fn apply(&mut self, changes: Vec<proto::TopicEntry>) {
         for proto::TopicEntry { topic, key, payload } in changes {
             let entries = Arc::make_mut(self.0.entry(topic).or_default());
@@ -164,12 +179,16 @@ mod tests {
         fn applying_the_changes_reproduces_every_state(
             states in prop::collection::vec(prop::collection::vec(("[tu]", "[abc]", "[12]?"), 0..6), 1..6),
         ) {
-            let (mut sent, mut received) = (Topics::default(), Topics::default());
+            let (mut own, mut received) = (Topics::default(), Topics::default());
             for state in states {
                 let now = topics(&state.iter().map(|(t, k, p)| (&**t, &**k, &**p)).collect::<Vec<_>>());
-                received.apply(now.since(&sent));
-                prop_assert_eq!(&received, &now);
-                sent = now;
+                for topic in ["t", "u"] {
+                    let edits = own.edits(topic, now.0.get(topic).map(|it| Entries::clone(it)).unwrap_or_default());
+                    let changed = own.edit(topic, edits.clone());
+                    received.apply(own.entries(changed.keys().unwrap().clone()));
+                    prop_assert!(own.edit(topic, edits).is_empty());
+                }
+                prop_assert_eq!((&own, &received), (&now, &now));
             }
         }
     }

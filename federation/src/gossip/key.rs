@@ -1,6 +1,5 @@
 //! Gossip keys. Each identifies one value and names its subject.
 
-use std::collections::HashSet;
 use std::fmt;
 use std::str::FromStr;
 
@@ -19,11 +18,15 @@ pub(crate) enum Key {
     About,
     /// How many of the above there are, and a hash over them.
     Inventory,
-    /// An opaque record, by topic and key. Release 0.1.0 ignores these.
-    Record(Box<str>, Box<str>),
+    /// An opaque record, by topic and key. Release 0.1.0 ignores these. Boxed, to keep the other keys small.
+    Record(Box<(String, String)>),
 }
 
 impl Key {
+    pub(crate) fn record(topic: impl Into<String>, key: impl Into<String>) -> Self {
+        Self::Record(Box::new((topic.into(), key.into())))
+    }
+
     pub(crate) fn is_record(&self) -> bool {
         matches!(self, Self::Record(..))
     }
@@ -34,31 +37,6 @@ impl Key {
             Self::Counts(service, _) | Self::Ports(service) | Self::Demand(service, _) => Some(service),
             Self::About | Self::Inventory | Self::Record(..) => None,
         }
-    }
-}
-
-/// Lets keys share the allocations of their names. The keys of one service arrive together, and there are few zones.
-#[derive(Debug, Default)]
-pub(crate) struct Names {
-    service: Option<ServiceId>,
-    zones: HashSet<ZoneName>,
-}
-
-impl Names {
-    const MAX_ZONES: usize = 4096;
-
-    pub(crate) fn share(&mut self, mut key: Key) -> Key {
-        if let Key::Counts(service, _) | Key::Demand(service, _) | Key::Ports(service) = &mut key {
-            self.service.take_if(|last| last != service);
-            *service = self.service.get_or_insert_with(|| service.clone()).clone();
-        }
-        if let Key::Counts(_, Some(zone)) | Key::Demand(_, Some(zone)) = &mut key {
-            match self.zones.get(zone) {
-                Some(known) => *zone = known.clone(),
-                None => self.zones.extend((self.zones.len() < Self::MAX_ZONES).then(|| zone.clone())),
-            }
-        }
-        key
     }
 }
 
@@ -79,7 +57,7 @@ impl fmt::Display for Key {
             Self::Ports(service) => write!(f, "ports/{service}"),
             Self::About => f.write_str("about"),
             Self::Inventory => f.write_str("inventory"),
-            Self::Record(topic, key) => write!(f, "record/{topic}/{key}"),
+            Self::Record(record) => write!(f, "record/{}/{}", record.0, record.1),
         }
     }
 }
@@ -90,7 +68,7 @@ impl FromStr for Key {
     fn from_str(text: &str) -> Result<Self, UnknownKey> {
         let unknown = || UnknownKey(text.to_owned());
         if let Some((topic, key)) = text.strip_prefix("record/").and_then(|rest| rest.split_once('/')) {
-            return Ok(Self::Record(topic.into(), key.into()));
+            return Ok(Self::record(topic, key));
         }
         let mut parts = text.split('/');
         let kind = parts.next().unwrap_or_default();

@@ -6,7 +6,7 @@
 //! Gossip delivers a cluster's values in order. Health is therefore published first and at once, and demand at a limited rate,
 //! so that health never waits behind a burst of demand.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use super::key::Key;
 use super::value::{FORMAT, MAX_BODY_LEN, ServiceStamp, Sum, Version, service_of_counts};
-use crate::exchange::{MAX_RECORD, MAX_RECORD_KEY, Topics};
+use crate::exchange::{MAX_RECORD, MAX_RECORD_KEY, OwnEntries};
 use crate::model::{Demand, Local, PolicyStanding, Role};
 use crate::proto;
 use crate::proto::value::Body;
@@ -89,10 +89,8 @@ pub(crate) struct Publisher {
     build: Option<proto::Build>,
     /// The last published description of the cluster itself.
     about: Option<Body>,
-    /// The records to publish.
-    records: Topics,
-    /// The records that were published last.
-    last_records: Topics,
+    /// The records to publish, with their changes.
+    pub(crate) records: Option<OwnEntries>,
     /// The sequence with which each current value was published.
     sequences: BTreeMap<Key, u64>,
     sum: Sum,
@@ -113,8 +111,7 @@ impl Publisher {
             demand_allowance: None,
             build: None,
             about: None,
-            records: Topics::default(),
-            last_records: Topics::default(),
+            records: None,
             sequences: BTreeMap::new(),
             sum: Sum::default(),
             lost: BTreeMap::new(),
@@ -129,11 +126,6 @@ impl Publisher {
     /// Sets the build that the next [`Publisher::publish`] publishes.
     pub(crate) fn advertise(&mut self, build: proto::Build) {
         self.build = Some(build);
-    }
-
-    /// Sets the records that the next [`Publisher::publish`] publishes.
-    pub(crate) fn set_records(&mut self, records: Topics) {
-        self.records = records;
     }
 
     /// Whether there is something to publish though nothing changed: a locality has recovered, or demand was deferred.
@@ -250,12 +242,20 @@ impl Publisher {
     }
 
     fn publish_records(&mut self, set: &mut dyn FnMut(Outgoing)) {
-        let before = std::mem::replace(&mut self.last_records, self.records.clone());
-        for proto::TopicEntry { topic, key, mut payload } in self.records.since(&before) {
+        let Some(records) = &mut self.records else { return };
+        let published = self.sequences.range(Key::record("", "")..).filter_map(|(key, _)| match key {
+            Key::Record(name) => Some((**name).clone()),
+            _ => None,
+        });
+        let entries = records.read(|topics, changed| match changed.keys() {
+            Some(names) => topics.entries(names.iter().cloned()),
+            None => topics.entries(topics.names().chain(published).collect::<BTreeSet<_>>()),
+        });
+        for proto::TopicEntry { topic, key, mut payload } in entries {
             if let Some(large) = payload.take_if(|payload| payload.len() > MAX_RECORD || key.len() > MAX_RECORD_KEY) {
                 tracing::warn!(topic, key, bytes = large.len(), "a record is too large to be gossiped; leaving it out");
             }
-            let key = Key::Record(topic.into(), key.into());
+            let key = Key::record(topic, key);
             if payload.is_some() || self.sequences.contains_key(&key) {
                 set(self.outgoing(key, payload.map(Body::Record)));
             }

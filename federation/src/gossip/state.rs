@@ -86,14 +86,15 @@ impl GossipState {
     /// Reconciles the held values with `all`, the newest publisher's full state, when they keep mismatching its
     /// inventory. Returns whether that changed anything.
     pub(crate) fn reconcile(&mut self, all: Vec<Incoming>) -> bool {
-        let before = self.clone();
+        let summary = |it: &Self| (it.publisher, it.sum, it.held.len(), it.floor, it.record_floor, it.newest);
+        let (before, mut changed) = (summary(self), false);
         let newest = all.iter().map(|incoming| version(&incoming.value)).max().unwrap_or_default();
         for incoming in &all {
             self.observe(incoming.value.publisher.as_ref());
         }
         if newest.epoch == self.publisher.epoch {
             // A key that is missing from that state was removed, unless its value is newer than the state.
-            let known: BTreeSet<_> = all.iter().map(|incoming| incoming.key.clone()).collect();
+            let known: BTreeSet<_> = all.iter().map(|incoming| &incoming.key).collect();
             let gone: Vec<_> = self
                 .held
                 .iter()
@@ -108,15 +109,16 @@ impl GossipState {
                     self.record_floor = Version::default();
                 }
                 self.forget(&key);
+                changed = true;
             }
         }
         for incoming in all {
-            self.take(incoming);
+            changed |= self.take(incoming);
         }
         self.settle(&mut |_| {});
         let inventory = self.inventory.as_ref().map(|(held, _)| held.version);
         self.newest = self.held.values().map(|held| held.version).chain(inventory).max().unwrap_or_default();
-        *self != before
+        changed || summary(self) != before
     }
 
     /// The newest known publisher, if any.
@@ -141,11 +143,9 @@ impl GossipState {
 
     /// The records, as (topic, key, payload).
     pub(crate) fn records(&self) -> impl Iterator<Item = (&str, &str, Bytes)> {
-        self.held.range(Key::Record(Box::default(), Box::default())..).filter_map(|(key, held)| {
-            match (key, held.body()) {
-                (Key::Record(topic, key), Some(Body::Record(payload))) => Some((&**topic, &**key, payload)),
-                _ => None,
-            }
+        self.held.range(Key::record("", "")..).filter_map(|(key, held)| match (key, held.body()) {
+            (Key::Record(record), Some(Body::Record(payload))) => Some((&*record.0, &*record.1, payload)),
+            _ => None,
         })
     }
 

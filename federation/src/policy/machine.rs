@@ -145,7 +145,7 @@ impl Machine {
             return Update::Whole(self.clone());
         }
         let changes: Vec<_> = self.changes().filter(|change| change.revision > revision).cloned().collect();
-        let now = |change: &Change| (change.key.clone(), self.set.objects.get(&change.key).cloned());
+        let now = |change: &Change| (change.key.clone(), self.set.objects.get(&change.key).map(|it| (**it).clone()));
         Update::Since { revision: self.set.revision, objects: changes.iter().map(now).collect(), changes }
     }
 
@@ -166,7 +166,7 @@ impl Machine {
         changes.into_iter().filter(|change| change.revision > known).for_each(|change| self.keep(change));
         for (key, stored) in objects {
             match stored {
-                Some(stored) => drop(self.set_mut().objects.insert(key, stored)),
+                Some(stored) => drop(self.set_mut().objects.insert(key, Arc::new(stored))),
                 None => drop(self.set_mut().objects.remove(&key)),
             }
         }
@@ -188,7 +188,7 @@ impl Machine {
         let created = self.set.objects.get(&key).map_or(revision, |stored| stored.created);
         let (owner, by) = (command.owner.clone(), command.by.clone());
         let stored = StoredPolicy { object: object.clone(), owner, created, revision, by, at: command.at };
-        self.set_mut().objects.insert(key.clone(), stored);
+        self.set_mut().objects.insert(key.clone(), Arc::new(stored));
         self.remember(revision, key, Some(object.clone()), command);
     }
 

@@ -1,6 +1,5 @@
 //! What each caller reports on one path: which of its open calls are streams, and whether it has the path's symptom.
 
-use std::collections::BTreeMap;
 use std::f64::consts::LN_2;
 use std::time::Duration;
 
@@ -9,11 +8,14 @@ use serde::{Deserialize, Serialize};
 use super::counts::{Counts, Signal};
 use super::model::{ClientKind, Sample};
 use super::parameters::{P, REPORTED};
+use super::stored::object;
+use crate::flat_map::FlatMap;
 
 /// The callers that have reported lately.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub(super) struct Callers {
-    by_id: BTreeMap<u64, Box<Caller>>,
+    #[serde(with = "object")]
+    by_id: FlatMap<u64, Box<Caller>>,
     /// The variance of their calls in progress around a trend, and those calls, summed over reports. The two are about
     /// equal for slow calls, which end between reports. Streams add almost no variance.
     pub(super) turnover: (f64, f64),
@@ -42,7 +44,7 @@ struct Caller {
 impl Callers {
     /// Takes a report, and returns its calls. While the path is `troubled`, the caller's minimum can only fall.
     pub(super) fn observe(&mut self, sample: &Sample, troubled: bool, in_run: bool, now: Duration) -> Counts {
-        let caller = self.by_id.entry(sample.caller).or_default();
+        let caller = self.by_id.get_or_insert_with(&sample.caller, Box::default);
         let (open, seconds) = (sample.in_progress as f64, sample.interval.as_secs_f64());
         let weight = if troubled { 0.0 } else { sample.interval.div_duration_f64(P.patience).min(1.0) };
         if troubled || now >= caller.period.1 + 2 * P.persistence {

@@ -1,6 +1,5 @@
 //! What one destination's endpoints can carry: learned from overload, or from the utilization that they report.
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -9,13 +8,10 @@ use super::STEP;
 use super::endpoints::Generation;
 use super::model::{Destination, Sample};
 use super::parameters::P;
+use super::slots::{SECOND, SLOTS, Slot, Slots};
 use super::stored::{Stored, is_default};
 use crate::feedback::{CapacitySource, Estimate};
 
-/// Calls are counted in slots of one step. A report is spread over the slots of the last second, so older slots are complete.
-const SECOND: usize = (1000 / STEP.as_millis()) as usize;
-/// The slots that are kept.
-const SLOTS: usize = 30 * SECOND;
 /// A rate is sustained if it holds for this many slots.
 const SUSTAINED: usize = 2 * SECOND;
 /// A rate is carried without trouble if it holds for this many slots.
@@ -27,7 +23,6 @@ const EXPIRY: Duration = Duration::from_secs(3600);
 const SMOOTHING: f64 = 5.0;
 /// Lower utilization is mostly idle overhead.
 const LEAST_UTILIZATION: f64 = 0.15;
-const SATURATED: f64 = 0.95;
 /// The least number of calls, within the smoothing time, from which utilization is believed.
 const LEAST_CALLS: f64 = 20.0;
 /// For how long a capacity from utilization is kept without new reports.
@@ -50,9 +45,9 @@ pub(super) struct Capacity {
     /// The reports since the last step.
     #[serde(default, skip_serializing_if = "is_default")]
     pending: Slot,
-    /// Oldest first, with the number of the newest.
+    /// With the number of the newest.
     #[serde(default, skip_serializing_if = "is_default")]
-    slots: (VecDeque<Packed>, u64),
+    slots: (Slots, u64),
     /// The highest success rate per endpoint that was carried without trouble.
     #[serde(default, skip_serializing_if = "is_default")]
     proven: Option<Measured>,
@@ -82,68 +77,6 @@ struct Measured {
     per_endpoint: f64,
     at: Duration,
     generation: Generation,
-}
-
-/// Calls per second.
-#[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize)]
-struct Slot {
-    issued: f64,
-    succeeded: f64,
-    failed: f64,
-    /// The calls that reported utilization, and its sum over them.
-    reporting: f64,
-    utilization: f64,
-    /// What other clusters send, and the endpoints' weight, at that time.
-    remote: f64,
-    weight: f64,
-    /// The service's usual error ratio: answers such as NOT_FOUND are served calls too.
-    usual_errors: f64,
-    troubled: bool,
-}
-
-/// A [`Slot`] at half its size. The slots are the largest part of a called service's state.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
-#[serde(from = "Slot", into = "Slot")]
-struct Packed([f32; 8], bool);
-
-impl From<Slot> for Packed {
-    fn from(slot: Slot) -> Self {
-        let Slot { issued, succeeded, failed, reporting, utilization, remote, weight, usual_errors, troubled } = slot;
-        let figures = [issued, succeeded, failed, reporting, utilization, remote, weight, usual_errors];
-        Self(figures.map(|figure| (figure as f32).min(f32::MAX)), troubled)
-    }
-}
-
-impl From<Packed> for Slot {
-    fn from(Packed(figures, troubled): Packed) -> Self {
-        let [issued, succeeded, failed, reporting, utilization, remote, weight, usual_errors] = figures.map(f64::from);
-        Self { issued, succeeded, failed, reporting, utilization, remote, weight, usual_errors, troubled }
-    }
-}
-
-impl Slot {
-    fn add(&mut self, other: &Self) {
-        self.issued += other.issued;
-        self.succeeded += other.succeeded;
-        self.failed += other.failed;
-        self.reporting += other.reporting;
-        self.utilization += other.utilization;
-    }
-
-    /// All calls per endpoint.
-    fn load(&self) -> f64 {
-        (self.issued + self.remote) / self.weight
-    }
-
-    /// The calls per endpoint that were served, if other clusters' calls fare like ours.
-    fn served(&self) -> f64 {
-        // Below saturation no error is due to load.
-        let saturated = self.reporting == 0.0 || self.utilization >= SATURATED * self.reporting;
-        let usual = if saturated { self.usual_errors.min(0.95) } else { 0.95 };
-        let served = (self.succeeded / (1.0 - usual)).min(self.succeeded + self.failed);
-        let ratio = if self.issued > 0.0 { (served / self.issued).min(1.0) } else { 1.0 };
-        (served + self.remote * ratio) / self.weight
-    }
 }
 
 impl Stored for Capacity {
@@ -187,9 +120,9 @@ impl Capacity {
         let number = slot_number(now);
         let previous = std::mem::replace(&mut self.slots.1, number);
         let new = number.saturating_sub(previous).min(if self.slots.0.is_empty() { 1 } else { SLOTS as u64 }) as usize;
-        let unused = pending == Slot::default() && self.slots.0.iter().all(|slot| Slot::from(*slot).issued == 0.0);
+        let unused = pending == Slot::default() && self.slots.0.newest_first().all(|slot| slot.issued == 0.0);
         if destination.weight <= 0.0 || (unused && self.estimate.is_none()) {
-            self.slots.0 = VecDeque::new();
+            self.slots.0 = Slots::default();
             return;
         }
         let slots = &mut self.slots.0;
@@ -200,14 +133,8 @@ impl Capacity {
             troubled,
             ..Slot::default()
         };
-        slots.drain(..(slots.len() + new).saturating_sub(SLOTS));
-        slots.reserve_exact(SLOTS - slots.len());
-        slots.extend(std::iter::repeat_n(Packed::from(empty), new));
-        for packed in slots.iter_mut().rev().take(SECOND) {
-            let mut slot = Slot::from(*packed);
-            slot.add(&pending);
-            *packed = slot.into();
-        }
+        (0..new).for_each(|_| slots.push(empty));
+        slots.add(&pending, SECOND);
         for measured in [&mut self.learned, &mut self.proven] {
             measured.take_if(|it| now > it.at + EXPIRY || it.generation.is_replaced_by(&destination.endpoints));
         }
@@ -229,7 +156,7 @@ impl Capacity {
 
     /// The complete slots, newest first.
     fn complete(&self) -> impl Iterator<Item = Slot> {
-        self.slots.0.iter().rev().skip(SECOND - 1).copied().map(Slot::from)
+        self.slots.0.newest_first().skip(SECOND - 1)
     }
 
     fn prove(&mut self, destination: &Destination, now: Duration) {
@@ -254,7 +181,7 @@ impl Capacity {
     /// flaps also fails and recovers in turn, but at a load that it has carried before. `offered` is one source's calls per
     /// second, which may be too recent to show in the slots. It is too high just after a report.
     pub(super) fn pressure<'a>(&self, offered: f64, all: impl Iterator<Item = &'a Self>) -> Pressure {
-        let Some(Slot { weight, remote, .. }) = self.slots.0.back().copied().map(Slot::from) else {
+        let Some(Slot { weight, remote, .. }) = self.slots.0.newest_first().next() else {
             return Pressure::default();
         };
         let proven = |capacity: &Self| capacity.proven.as_ref().map_or(0.0, |it| it.per_endpoint);

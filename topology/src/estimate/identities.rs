@@ -1,10 +1,10 @@
 //! Bounds what one client identity can claim. Its error ratio on a path, and the utilization that it reports for a
 //! destination, are kept within the range that the other identities report. It is ignored while its latency is far above theirs.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::model::{Sample, Trust};
+use crate::flat_map::FlatMap;
 use crate::names::Locality;
 
 /// The time constant with which reports are forgotten.
@@ -21,8 +21,8 @@ const FORGOTTEN: f64 = 0.01;
 #[derive(Debug, Clone, PartialEq, Default)]
 pub(super) struct Identities {
     /// Errors and latency, by source and destination.
-    paths: BTreeMap<(Locality, Locality), [Levels; 2]>,
-    utilization: BTreeMap<Locality, Levels>,
+    paths: FlatMap<(Locality, Locality), [Levels; 2]>,
+    utilization: FlatMap<Locality, Levels>,
     aged: Duration,
 }
 
@@ -32,7 +32,7 @@ impl Identities {
         if reported.trust == Trust::Unchecked {
             return sample;
         }
-        let [errors, latency] = self.paths.entry((source.clone(), destination.clone())).or_default();
+        let [errors, latency] = self.paths.get_or_insert_with(&(source.clone(), destination.clone()), Default::default);
         let finished = reported.succeeded.saturating_add(reported.failed);
         sample.failed = errors.bound_count(&reported, reported.failed, finished as f64).min(finished);
         sample.succeeded = finished - sample.failed;
@@ -40,7 +40,8 @@ impl Identities {
         // Calls in progress are too few to stand in for another identity's, so they are only compared.
         latency.bound(&reported, reported.in_progress as f64, rate.min(1e9));
         if let Some(utilization) = reported.utilization {
-            let (levels, calls) = (self.utilization.entry(destination.clone()).or_default(), finished.max(1) as f64);
+            let (levels, calls) =
+                (self.utilization.get_or_insert_with(destination, Levels::default), finished.max(1) as f64);
             sample.utilization = Some(levels.bound(&reported, utilization * calls, calls) / calls);
         }
         sample
@@ -62,7 +63,7 @@ impl Identities {
 
 /// Events per call, by identity.
 #[derive(Debug, Clone, PartialEq, Default)]
-struct Levels(BTreeMap<u64, Level>);
+struct Levels(FlatMap<u64, Level>);
 
 #[derive(Debug, Clone, PartialEq, Default)]
 struct Level {
@@ -78,7 +79,7 @@ struct Level {
 impl Levels {
     /// Records `events` among `calls`, and returns how many of them count.
     fn bound(&mut self, sample: &Sample, events: f64, calls: f64) -> f64 {
-        let own = self.0.entry(sample.identity).or_default();
+        let own = self.0.get_or_insert_with(&sample.identity, Level::default);
         (own.events, own.calls, own.trusted) = (own.events + events, own.calls + calls, sample.trust == Trust::Trusted);
         let (level, trusted) = (own.events / own.calls, own.trusted);
         let at_least = (own.events.sqrt() - CHANCE).max(0.0).powi(2) / own.calls;
@@ -95,7 +96,7 @@ impl Levels {
         if level > highest {
             let together = witnesses().fold((0.0_f64, 0.0), |sum, other| (sum.0 + other.events, sum.1 + other.calls));
             let contradicted = was_contradicted || (together.0.sqrt() + CHANCE).powi(2) / together.1 < at_least;
-            self.0.entry(sample.identity).or_default().contradicted = contradicted;
+            self.0.get_or_insert_with(&sample.identity, Level::default).contradicted = contradicted;
             events * highest / level
         } else if level < lowest {
             lowest * calls
@@ -106,7 +107,7 @@ impl Levels {
 
     fn bound_count(&mut self, sample: &Sample, events: u64, calls: f64) -> u64 {
         let bounded = self.bound(sample, events as f64, calls);
-        let remainder = &mut self.0.entry(sample.identity).or_default().remainder;
+        let remainder = &mut self.0.get_or_insert_with(&sample.identity, Level::default).remainder;
         let total = bounded + *remainder;
         *remainder = total.fract();
         total as u64

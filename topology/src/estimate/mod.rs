@@ -17,6 +17,7 @@ mod path;
 mod reach;
 mod recovery;
 pub mod replay;
+mod slots;
 mod source;
 mod split;
 mod stored;
@@ -38,6 +39,7 @@ use stored::pairs;
 pub use zones::Zones;
 
 use crate::feedback::{Estimate, Limit, Mode, Modes};
+use crate::flat_map::FlatMap;
 use crate::names::Locality;
 use crate::policy::EffectivePolicy;
 use crate::topology::Topology;
@@ -85,10 +87,10 @@ impl<'a> Context<'a> {
 #[serde(rename_all = "camelCase", default)]
 pub struct Estimator {
     #[serde(serialize_with = "stored::values", deserialize_with = "pairs::deserialize")]
-    sources: BTreeMap<Locality, Paths>,
+    sources: FlatMap<Locality, Paths>,
     /// Of the destinations that have had calls.
     #[serde(serialize_with = "stored::values", deserialize_with = "pairs::deserialize")]
-    capacities: BTreeMap<Locality, Capacity>,
+    capacities: FlatMap<Locality, Capacity>,
     modes: Modes,
     /// Whether it was resumed since the last step. Splits and tests are not stored, so their limits have changed.
     #[serde(skip)]
@@ -107,9 +109,9 @@ impl Estimator {
     }
 
     fn accept(&mut self, source: &Locality, destination: &Locality, sample: Sample) {
-        let Some(Paths { paths, .. }) = self.sources.get_mut(source) else { return };
-        paths.entry(destination.clone()).or_default().pending.push(sample);
-        self.capacities.entry(destination.clone()).or_default().record(&sample);
+        let Paths { paths, .. } = self.sources.get_or_insert_with(source, Paths::default);
+        paths.get_or_insert_with(destination, Box::default).pending.push(sample);
+        self.capacities.get_or_insert_with(destination, Capacity::default).record(&sample);
     }
 
     /// Evaluates the reports and probes so far.
@@ -122,7 +124,7 @@ impl Estimator {
         let avoided = self.all_paths().filter(|(.., path)| path.avoided.is_some());
         let avoided = &avoided.map(|(_, to, _)| to.clone()).collect();
         for source in context.sources {
-            let paths = self.sources.entry(source.plan.client.clone()).or_default();
+            let paths = self.sources.get_or_insert_with(&source.plan.client, Paths::default);
             paths.step(&Scope { context, source, service, capacities: &self.capacities, avoided, now }, &mut findings);
         }
         if findings.undone {
@@ -139,6 +141,12 @@ impl Estimator {
     #[must_use]
     pub fn is_quiet(&self, until: Duration) -> bool {
         self.sources.values().all(|source| source.is_quiet(until))
+    }
+
+    /// Whether it has learned nothing, so that a new estimator can take its place.
+    #[must_use]
+    pub fn is_blank(&self) -> bool {
+        self.capacities.is_empty() && self.sources.values().all(Paths::is_blank)
     }
 
     fn all_paths(&self) -> impl Iterator<Item = (&Locality, &Locality, &path::Path)> {
@@ -165,7 +173,7 @@ impl Estimator {
         let troubled = self.sources.iter().filter(|(_, source)| source.has_trouble());
         for (from, (to, path)) in troubled.flat_map(|(from, source)| std::iter::repeat(from).zip(&source.paths)) {
             let status = self.sources[from].status(from, to, self.modes, now);
-            match (status, &path.logged) {
+            match (status, path.logged.as_deref()) {
                 (Some(status), Some(logged)) if status.state == logged.0.state => {}
                 (Some(status), _) => transitions.push(status),
                 (None, Some((logged, at))) => transitions.push(PathStatus {
@@ -180,7 +188,7 @@ impl Estimator {
         for status in &transitions {
             let source = self.sources.get_mut(&status.source);
             if let Some(path) = source.and_then(|source| source.paths.get_mut(&status.destination)) {
-                path.logged = (status.state != PathState::Healthy).then(|| (status.clone(), now));
+                path.logged = (status.state != PathState::Healthy).then(|| Box::new((status.clone(), now)));
             }
         }
         transitions
@@ -210,12 +218,12 @@ impl Estimator {
 
     /// Discards what is known about paths, including their baselines.
     pub fn forget_paths(&mut self) {
-        self.sources.clear();
+        self.sources = FlatMap::default();
     }
 
     /// Discards the capacity estimates and the evidence for them.
     pub fn forget_capacities(&mut self) {
-        self.capacities.clear();
+        self.capacities = FlatMap::default();
     }
 
     /// Takes over the paths that `other` avoids and this estimator does not. Both must be on this process's clock.

@@ -26,12 +26,12 @@ const MOST_STRIKES: u32 = 2;
 /// Strikes are forgotten after this many hold-downs in good health.
 const FORGIVEN: u32 = 8;
 
-/// The path from one source locality to one destination.
+/// The path from one source locality to one destination. What only an unhealthy path needs is boxed.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Path {
     pub(super) history: History,
-    pub(super) avoided: Option<Avoided>,
+    pub(super) avoided: Option<Box<Avoided>>,
     /// How often it was avoided again, or failed a test, without a long healthy time in between.
     pub(super) strikes: u32,
     /// When it was last avoided.
@@ -41,7 +41,7 @@ pub(super) struct Path {
     pub(super) suspect: Option<Suspect>,
     /// Set while its destination is limited on the evidence of many services.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub(super) covered: Option<Covered>,
+    pub(super) covered: Option<Box<Covered>>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) reach: Reach,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -51,7 +51,7 @@ pub(super) struct Path {
     pub(super) share: f64,
     /// The status that was last logged, and when.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub(super) logged: Option<(PathStatus, Duration)>,
+    pub(super) logged: Option<Box<(PathStatus, Duration)>>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) pending: Vec<Sample>,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -82,7 +82,7 @@ pub(super) struct Run {
 
 impl Stored for Path {
     fn stored(&self) -> Self {
-        let (history, avoided) = (self.history.stored(), self.avoided.as_ref().map(Stored::stored));
+        let (history, avoided) = (self.history.stored(), self.avoided.as_ref().map(|it| Box::new(it.stored())));
         Self { history, avoided, strikes: self.strikes, ..Self::default() }
     }
 }
@@ -133,7 +133,7 @@ impl Path {
         let hangs = failing_for
             .zip(usual_latency)
             .is_some_and(|(time, usual)| time >= REPORTED / 2 && time.as_secs_f64() >= STALL * usual);
-        for mut sample in self.pending.drain(..) {
+        for mut sample in std::mem::take(&mut self.pending) {
             sample.failed = if hangs { sample.issued } else { sample.failed };
             // New shares take a moment to reach the clients.
             let is_in_run = now.saturating_sub(sample.interval) >= self.run.since + STEP || self.run.since.is_zero();
@@ -199,7 +199,7 @@ impl Path {
             self.history.learn_before(PERSISTENT);
         }
         avoided.due = now + self.backoff(hold_down);
-        (self.avoided, self.covered) = (Some(avoided), None);
+        (self.avoided, self.covered) = (Some(Box::new(avoided)), None);
         self.start_over(now);
     }
 

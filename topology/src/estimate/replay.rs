@@ -11,6 +11,7 @@ use super::capacity::Capacity;
 use super::source::Paths;
 use super::{Context, Destination, Estimator, Outcome, PathStatus, Sample, Source, Zones};
 use crate::feedback::Modes;
+use crate::flat_map::FlatMap;
 use crate::names::{Locality, RegionName};
 use crate::plan::Plan;
 use crate::policy::{EffectivePolicy, Failback};
@@ -188,7 +189,7 @@ pub fn replay(json: &str) -> Result<Vec<Decision>, serde_json::Error> {
     let (mut destinations, mut decisions) = (BTreeMap::new(), Vec::new());
     for frame in frames {
         if let Some(State { sources, capacities }) = frame.state {
-            (estimator.sources, estimator.capacities) = (BTreeMap::from_iter(sources), BTreeMap::from_iter(capacities));
+            (estimator.sources, estimator.capacities) = (FlatMap::from_iter(sources), FlatMap::from_iter(capacities));
         }
         (settings, plans) = (frame.settings.unwrap_or(settings), frame.sources.unwrap_or(plans));
         destinations = frame.destinations.map_or(destinations, BTreeMap::from_iter);

@@ -14,9 +14,10 @@ use super::history::Symptom;
 use super::parameters::{P, REPORTED};
 use super::path::{MISSING, Path};
 use super::stored::pairs;
+use crate::flat_map::FlatMap;
 use crate::names::Locality;
 
-pub(super) type PathMap = BTreeMap<Locality, Box<Path>>;
+pub(super) type PathMap = FlatMap<Locality, Box<Path>>;
 
 /// A running split.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -25,7 +26,7 @@ pub(super) struct Split {
     pub(super) symptom: Symptom,
     /// The suspect side, and since when each of its paths has been suspect.
     #[serde(with = "pairs")]
-    pub(super) capped: BTreeMap<Locality, Duration>,
+    pub(super) capped: FlatMap<Locality, Duration>,
     /// Whether all callers have the symptom, if that is known.
     pub(super) for_all: Option<bool>,
     /// The seconds' worth of the source's calls that it has moved, up to `advanced`.
@@ -33,7 +34,7 @@ pub(super) struct Split {
     /// Once it has grown: the strength of the difference while it was small.
     pub(super) grown: Option<f64>,
     #[serde(with = "pairs")]
-    shares_before: BTreeMap<Locality, f64>,
+    shares_before: FlatMap<Locality, f64>,
     /// The fraction of the suspect side's calls that it moves while it is small.
     small: f64,
     /// The calls in progress at its start: on the suspect side, and in all once every caller has reported.
@@ -70,7 +71,7 @@ impl Split {
         let share = |path: &Path| path.covered.as_ref().map_or(path.share, |it| it.share_before.max(path.share));
         let mut split = Self {
             symptom,
-            capped: BTreeMap::new(),
+            capped: FlatMap::default(),
             for_all: None,
             cost: 0.0,
             grown: None,
@@ -110,7 +111,7 @@ impl Split {
     /// Puts paths on the suspect side, and measures again from a small split.
     fn add(&mut self, destinations: Vec<Locality>, paths: &mut PathMap, now: Duration) {
         let since = |to: &Locality| paths[to].suspect.map_or(now, |suspect| suspect.since);
-        self.capped.extend(destinations.into_iter().map(|to| (to.clone(), since(&to))));
+        destinations.into_iter().for_each(|to| _ = self.capped.insert(to.clone(), since(&to)));
         paths.values_mut().for_each(|path| path.callers.turnover = (0.0, 0.0));
         self.resize(None, paths, now);
     }

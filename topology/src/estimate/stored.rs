@@ -1,8 +1,8 @@
 //! The estimator's stored form, which earlier releases read too. A recording has the whole state instead.
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::flat_map::FlatMap;
 
 /// State of which only a part survives a restart. The other fields are left out of JSON when they have their default.
 pub(super) trait Stored {
@@ -15,7 +15,7 @@ pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 
 /// Writes the stored part of each value, as [`pairs`].
 pub(super) fn values<K: Serialize, V: Stored + Serialize, S: Serializer>(
-    map: &BTreeMap<K, V>,
+    map: &FlatMap<K, V>,
     to: S,
 ) -> Result<S::Ok, S::Error> {
     to.collect_seq(map.iter().map(|(key, value)| (key, value.stored())))
@@ -23,10 +23,10 @@ pub(super) fn values<K: Serialize, V: Stored + Serialize, S: Serializer>(
 
 /// A map as a list of pairs, because JSON keys must be strings.
 pub(super) mod pairs {
-    use super::{BTreeMap, Deserialize, Deserializer, Serialize, Serializer};
+    use super::{Deserialize, Deserializer, FlatMap, Serialize, Serializer};
 
     pub(crate) fn serialize<K: Serialize, V: Serialize, S: Serializer>(
-        map: &BTreeMap<K, V>,
+        map: &FlatMap<K, V>,
         to: S,
     ) -> Result<S::Ok, S::Error> {
         to.collect_seq(map)
@@ -34,8 +34,25 @@ pub(super) mod pairs {
 
     pub(crate) fn deserialize<'de, K: Deserialize<'de> + Ord, V: Deserialize<'de>, D: Deserializer<'de>>(
         from: D,
-    ) -> Result<BTreeMap<K, V>, D::Error> {
+    ) -> Result<FlatMap<K, V>, D::Error> {
         Ok(Vec::deserialize(from)?.into_iter().collect())
+    }
+}
+
+/// A map as a JSON object.
+pub(super) mod object {
+    use std::collections::BTreeMap;
+
+    use super::{Deserialize, Deserializer, FlatMap, Serialize, Serializer};
+
+    pub(crate) fn serialize<V: Serialize, S: Serializer>(map: &FlatMap<u64, V>, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_map(map)
+    }
+
+    pub(crate) fn deserialize<'de, V: Deserialize<'de>, D: Deserializer<'de>>(
+        from: D,
+    ) -> Result<FlatMap<u64, V>, D::Error> {
+        BTreeMap::deserialize(from).map(FlatMap::from)
     }
 }
 

@@ -13,6 +13,7 @@ use super::parameters::{P, REPORTED};
 use super::path::Path;
 use super::stored::pairs;
 use crate::feedback::Mode;
+use crate::flat_map::FlatMap;
 use crate::names::Locality;
 
 /// The strength of a pooled suspicion or verdict. Either moves many services, so it needs more than one service's verdict.
@@ -27,7 +28,7 @@ const FIRST_TEST: f64 = 0.05;
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct Zones {
     #[serde(with = "pairs")]
-    zones: BTreeMap<Locality, Zone>,
+    zones: FlatMap<Locality, Zone>,
     stepped: Option<u64>,
 }
 

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
+use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
@@ -303,7 +304,10 @@ impl PolicySet {
     pub fn to_model(&self) -> model::PolicySet {
         let objects = self.objects.clone().into_iter().map(|(key, stored)| {
             let StoredPolicy { object, owner, created, revision, by, at } = stored;
-            (key, model::StoredPolicy { object: object.to_model(None, None), owner, created, revision, by, at })
+            (
+                key,
+                Arc::new(model::StoredPolicy { object: object.to_model(None, None), owner, created, revision, by, at }),
+            )
         });
         model::PolicySet { revision: self.revision, objects: objects.collect() }
     }
@@ -334,7 +338,7 @@ impl model::PolicySet {
     #[must_use]
     pub fn released(&self) -> PolicySet {
         let objects = self.objects.clone().into_iter().map(|(key, stored)| {
-            let model::StoredPolicy { object, owner, created, revision, by, at } = stored;
+            let model::StoredPolicy { object, owner, created, revision, by, at } = Arc::unwrap_or_clone(stored);
             (key, StoredPolicy { object: object.released(), owner, created, revision, by, at })
         });
         PolicySet { revision: self.revision, objects: objects.collect() }
@@ -349,7 +353,7 @@ impl model::PolicySet {
     #[must_use]
     pub fn from_extended(Extended { base: mut set, extensions, .. }: Extended<Self>) -> Self {
         for (key, extension) in extensions {
-            set.objects.entry(key).and_modify(|stored| stored.object.set_extension(extension));
+            set.objects.entry(key).and_modify(|stored| Arc::make_mut(stored).object.set_extension(extension));
         }
         set
     }

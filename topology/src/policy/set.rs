@@ -3,8 +3,9 @@
 mod inherit;
 mod loosened;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
+use std::sync::Arc;
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -12,6 +13,7 @@ use serde::{Deserialize, Serialize};
 pub use self::loosened::Loosened;
 use super::spec::{Effective, TrafficPolicy};
 use super::{Drain, TargetRef};
+use crate::changes::{Change, changes};
 use crate::names::{ClusterName, ServiceId};
 
 /// A policy object of any kind.
@@ -32,6 +34,20 @@ impl PolicyObject {
             Self::TrafficPolicy(policy) => traffic_key(&policy.namespace, &policy.name),
             Self::Drain(drain) => drain_key(&drain.name),
         }
+    }
+
+    fn traffic(&self) -> Option<&TrafficPolicy> {
+        if let Self::TrafficPolicy(policy) = self { Some(policy) } else { None }
+    }
+}
+
+impl TrafficPolicy {
+    /// The namespace and Service of each target. `None` stands for all Services.
+    fn services(&self) -> impl Iterator<Item = (&str, Option<&str>)> {
+        self.spec.target_refs.iter().map(|target| match target {
+            TargetRef::Namespace { .. } => (self.namespace.as_str(), None),
+            TargetRef::Service { name, .. } => (self.namespace.as_str(), Some(name.as_str())),
+        })
     }
 }
 
@@ -92,11 +108,31 @@ pub struct StoredPolicy {
 pub struct PolicySet {
     /// The revision of the last change.
     pub revision: u64,
-    /// The objects by [`PolicyObject::key`].
-    pub objects: BTreeMap<String, StoredPolicy>,
+    /// The objects by [`PolicyObject::key`]. Revisions share those that did not change.
+    pub objects: BTreeMap<String, Arc<StoredPolicy>>,
 }
 
 impl PolicySet {
+    /// The objects that differ from those of `before`.
+    pub fn changes<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = Change<'a, String, Arc<StoredPolicy>>> {
+        changes(&before.objects, &self.objects, |before, now| Arc::ptr_eq(before, now) || before == now)
+    }
+
+    /// The TrafficPolicies that apply to some service together with one of `objects`, and those of their namespaces.
+    #[must_use]
+    pub fn overlapping(&self, objects: &[PolicyObject]) -> Self {
+        let policies = objects.iter().filter_map(PolicyObject::traffic);
+        let targets: BTreeSet<_> = policies.flat_map(TrafficPolicy::services).collect();
+        let namespaces: BTreeSet<_> = targets.iter().map(|(namespace, _)| *namespace).collect();
+        let overlaps = |(namespace, service): (&str, Option<&str>)| match service {
+            None => namespaces.contains(namespace),
+            Some(_) => targets.contains(&(namespace, service)) || targets.contains(&(namespace, None)),
+        };
+        let found =
+            self.objects.iter().filter(|(_, it)| it.object.traffic().is_some_and(|it| it.services().any(overlaps)));
+        Self { revision: self.revision, objects: found.map(|(key, it)| (key.clone(), it.clone())).collect() }
+    }
+
     /// The effective policy at `now` for the port of `service` named `port`. For each top-level field, a port's policy
     /// overrides its Service's, which overrides its Namespace's. Of two policies on one target, only the older applies.
     /// `port` is `None` for an unnamed port, and for a query about all ports.
@@ -140,10 +176,7 @@ impl PolicySet {
 
     /// All traffic policies by key, each with the revision that created it.
     fn traffic(&self) -> impl Iterator<Item = (u64, &TrafficPolicy)> {
-        self.objects.values().filter_map(|stored| match &stored.object {
-            PolicyObject::TrafficPolicy(policy) => Some((stored.created, &**policy)),
-            PolicyObject::Drain(_) => None,
-        })
+        self.objects.values().filter_map(|stored| Some((stored.created, stored.object.traffic()?)))
     }
 
     /// All traffic policies, the oldest first.

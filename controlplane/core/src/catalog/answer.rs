@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use portolan_topology::flat_map::FlatMap;
 use portolan_topology::names::Locality;
 use portolan_topology::plan::Plan;
 use portolan_topology::policy::model::Effective;
@@ -30,7 +31,7 @@ pub struct ServedService {
     /// The plan that is served, with ramps applied.
     pub plan: Plan,
     /// The endpoints of each locality in the plan, sorted by address. An address appears in only one locality.
-    pub endpoints: BTreeMap<Locality, Arc<Vec<Endpoint>>>,
+    pub endpoints: Arc<FlatMap<Locality, Arc<Vec<Endpoint>>>>,
     /// The policy in effect.
     pub policy: Arc<Effective>,
     /// The endpoints that are served but not yet warm.
@@ -47,27 +48,28 @@ pub struct Warming {
 }
 
 impl ServedService {
-    /// Uses the allocations of `other` for the endpoint lists and the policy that are equal.
+    /// Uses the allocations of `other` for the endpoint lists that are equal.
     pub(super) fn share_with(&mut self, other: &Self) {
-        for (locality, endpoints) in &mut self.endpoints {
+        if self.endpoints == other.endpoints {
+            self.endpoints = other.endpoints.clone();
+            return;
+        }
+        for (locality, endpoints) in Arc::make_mut(&mut self.endpoints).iter_mut() {
             if let Some(equal) = other.endpoints.get(locality).filter(|other| *other == endpoints) {
                 *endpoints = equal.clone();
             }
-        }
-        if self.policy == other.policy {
-            self.policy = other.policy.clone();
         }
     }
 
     /// Whether it has an endpoint that may take traffic.
     #[must_use]
     pub fn is_usable(&self) -> bool {
-        is_usable(&self.plan, &self.endpoints)
+        is_usable(&self.plan, |locality| self.endpoints.get(locality))
     }
 
     /// Whether any endpoint has a shard.
     #[must_use]
     pub fn is_sharded(&self) -> bool {
-        is_sharded(&self.endpoints)
+        is_sharded(self.endpoints.values())
     }
 }

@@ -152,7 +152,7 @@ impl ServedService {
         model::ServedService {
             port,
             plan,
-            endpoints,
+            endpoints: Arc::new(endpoints.into()),
             policy: Arc::new(Arc::unwrap_or_clone(policy).into()),
             warming: [].into(),
         }
@@ -182,7 +182,7 @@ impl model::Served {
                 Served::Present(Arc::new(ServedService {
                     port,
                     plan,
-                    endpoints,
+                    endpoints: Arc::unwrap_or_clone(endpoints).into_iter().collect(),
                     policy: Arc::new(policy.base.clone()),
                 }))
             }

@@ -17,7 +17,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use portolan_topology::changes::Selection;
+use portolan_topology::flat_map::FlatMap;
 use portolan_topology::names::ServiceId;
+use portolan_topology::policy::model::Effective;
 
 pub use self::inspect::{Explanation, Listed, intended};
 pub(super) use self::keys::Key;
@@ -51,11 +53,13 @@ pub(super) struct Core {
     /// When queries without subscribers are next removed.
     sweep: Duration,
     /// The subscribed queries, each with the channel for its answer.
-    slots: BTreeMap<ServiceId, HashMap<Call, Slot>>,
+    slots: BTreeMap<ServiceId, FlatMap<Call, Slot>>,
     /// By dialed service, the subscribed backends that inherit its policy.
     backends: BTreeMap<ServiceId, BTreeSet<ServiceId>>,
     pub(super) plans: Plans,
     remembered: HashMap<Key, Remembered>,
+    /// The policy of the service that was planned last, for the next one to share.
+    last_policy: Arc<Effective>,
     backlog: Backlog,
     seen: Seen,
     rotation: Rotation,
@@ -88,9 +92,10 @@ impl Core {
             remembered: remembered
                 .into_iter()
                 .map(|(key, Remembered { paced, used })| {
-                    (key, Remembered { paced: Arc::unwrap_or_clone(paced).after_restart(now).into(), used })
+                    (key, Remembered { paced: paced.paced().after_restart(now).into(), used })
                 })
                 .collect(),
+            last_policy: Arc::default(),
             backlog: Backlog::default(),
             rotation: Rotation::default(),
             repairs: 0,

@@ -11,12 +11,12 @@ use jiff::Timestamp;
 use portolan_federation::disk::{Disk, Journal};
 use portolan_topology::changes::Selection;
 use portolan_topology::names::{ServiceId, ZoneName};
-use portolan_topology::plan::Paced;
 use portolan_topology::service::{Endpoint, EndpointsByZone, LocalService, LocalServices, Port};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::core::{Key, Remembered};
+use super::ramp::Ramp;
 
 pub const FORMAT: u32 = 1;
 
@@ -114,7 +114,7 @@ pub(super) struct Plans {
 #[serde(rename_all = "camelCase")]
 struct PlanEntry {
     key: Key,
-    paced: Arc<Paced>,
+    paced: Ramp,
     used: Duration,
     #[serde(default)]
     watched: bool,

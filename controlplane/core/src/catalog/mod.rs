@@ -32,6 +32,7 @@ pub(crate) mod planner;
 mod plans;
 mod policies;
 pub(crate) mod ports;
+mod ramp;
 mod resolve;
 #[cfg(test)]
 mod restart_tests;

@@ -111,10 +111,10 @@ impl Planner {
         Self { inputs, findings, controls, arrivals, wall: (now, now), routes: Arc::default(), index }
     }
 
-    /// Replaces the policy objects, and returns the previous ones.
-    pub(super) fn replace_policy(&mut self, policy: Option<Arc<PolicySet>>) -> Option<Arc<PolicySet>> {
-        self.index = Arc::new(policy.as_deref().map(Index::of).unwrap_or_default());
-        std::mem::replace(&mut self.inputs.policy, policy)
+    /// Replaces the policy objects, and returns an index of those that changed.
+    pub(super) fn replace_policy(&mut self, policy: Option<Arc<PolicySet>>) -> Index {
+        let before = std::mem::replace(&mut self.inputs.policy, policy.clone());
+        Arc::make_mut(&mut self.index).update(&before.unwrap_or_default(), &policy.unwrap_or_default())
     }
 
     /// What the wall clock shows at `now`.

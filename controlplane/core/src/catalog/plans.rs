@@ -14,16 +14,18 @@ use tokio::sync::watch;
 use super::core::Key;
 use super::distinct::Duplicate;
 use super::model::ServedService;
+use super::ramp::Ramp;
 use super::served::NameScope;
 use super::standby_set;
 
 /// A plan and the answer that is served from it.
+///
+/// A new plan has its ramp state whole, and a stored one as a [`Ramp`].
 #[derive(Clone)]
-pub(super) struct Planned {
+pub(super) struct Planned<P = Ramp> {
     /// A hash of the plan that `paced` is moving toward.
     pub(super) target: u64,
-    /// Shared, so that saving all plans copies none.
-    pub(super) paced: Arc<Paced>,
+    pub(super) paced: P,
     /// When it must be planned again even if nothing changes.
     pub(super) wake: Option<Duration>,
     pub(super) served: Arc<ServedService>,
@@ -38,15 +40,35 @@ pub(super) struct Planned {
     pub(super) unanswered: bool,
 }
 
-impl Planned {
+impl Planned<Paced> {
     /// The plan that is served once all endpoint lists have arrived.
     pub(super) fn expected(&self) -> Plan {
         standby_set::trim(&self.paced.plan, |locality| self.regions.contains(&locality.region))
     }
 
+    /// The form in which it is stored.
+    pub(super) fn compact(self) -> Planned {
+        let Self {
+            target,
+            paced,
+            wake,
+            served,
+            duplicates,
+            waiting,
+            regions,
+            further_regions,
+            other_ports,
+            unanswered,
+        } = self;
+        let paced = Ramp::new(paced, Some(served.clone()));
+        Planned { target, paced, wake, served, duplicates, waiting, regions, further_regions, other_ports, unanswered }
+    }
+}
+
+impl Planned {
     /// Whether a locality of `cluster` has a share.
     pub(super) fn sends_to(&self, cluster: &ClusterName) -> bool {
-        self.paced.plan.priorities.iter().flatten().any(|entry| entry.share > 0.0 && entry.locality.cluster == *cluster)
+        self.paced.localities().any(|(_, entry)| entry.share > 0.0 && entry.locality.cluster == *cluster)
     }
 }
 
@@ -172,6 +194,8 @@ impl Plans {
         let unused = self.plans.extract_if(|key, _| !used.contains(key)).collect();
         self.wakes.retain(|(_, key)| used.contains(key));
         self.with_duplicates.retain(|key| used.contains(key));
+        self.plans.shrink_to(2 * self.plans.len());
+        self.needed.shrink_to(2 * self.needed.len());
         let mut needed = Wanted::new();
         for (key, planned) in &self.plans {
             for list in needed_lists(&self.cluster, key, planned) {

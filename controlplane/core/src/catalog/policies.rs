@@ -1,8 +1,8 @@
 //! Finds the policy objects of one service, and the services that a policy change concerns. Pure.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use portolan_topology::changes::changes;
+use portolan_topology::changes::Change;
 use portolan_topology::names::ServiceId;
 use portolan_topology::policy::TargetRef;
 use portolan_topology::policy::model::{PolicyObject, PolicySet};
@@ -26,38 +26,66 @@ fn targets(object: &PolicyObject) -> Vec<Target> {
     }
 }
 
-/// The targets that include `service`.
-fn including(service: &ServiceId) -> [Target; 3] {
+/// The namespaces and names of the targets that include `service`.
+fn including(service: &ServiceId) -> [(&str, &str); 3] {
     let (namespace, name) = (service.namespace(), service.name());
-    [("", ""), (namespace, ""), (namespace, name)].map(|(namespace, name)| (namespace.to_owned(), name.to_owned()))
+    [("", ""), (namespace, ""), (namespace, name)]
 }
 
-/// The keys of a set's objects, by target.
-#[derive(Debug, Default)]
-pub struct Index(BTreeMap<Target, Vec<String>>);
+/// The keys of a set's objects, by the namespace and name of their targets.
+#[derive(Debug, Clone, Default)]
+pub struct Index(BTreeMap<String, BTreeMap<String, Vec<String>>>);
 
 impl Index {
     /// Indexes the objects of `set` by their targets.
     pub fn of(set: &PolicySet) -> Self {
         let mut index = Self::default();
-        for (key, stored) in &set.objects {
-            targets(&stored.object).into_iter().for_each(|target| index.0.entry(target).or_default().push(key.clone()));
-        }
+        set.objects.iter().for_each(|(key, stored)| index.add(key, &stored.object));
         index
+    }
+
+    /// Turns the index of `before` into that of `now`. Returns an index of the old and new versions of the changed objects.
+    pub(super) fn update(&mut self, before: &PolicySet, now: &PolicySet) -> Self {
+        let mut changed = Self::default();
+        for Change { key, before, now } in now.changes(before) {
+            before.iter().for_each(|stored| self.remove(key, &stored.object));
+            now.iter().for_each(|stored| self.add(key, &stored.object));
+            before.iter().chain(&now).for_each(|stored| changed.add(key, &stored.object));
+        }
+        changed
+    }
+
+    fn add(&mut self, key: &str, object: &PolicyObject) {
+        for (namespace, name) in targets(object) {
+            self.0.entry(namespace).or_default().entry(name).or_default().push(key.to_owned());
+        }
+    }
+
+    fn remove(&mut self, key: &str, object: &PolicyObject) {
+        for (namespace, name) in targets(object) {
+            let Some(names) = self.0.get_mut(&namespace) else { continue };
+            let keys = names.remove(&name).into_iter().flatten().filter(|other| other != key);
+            names.extend(Some((name, Vec::from_iter(keys))).filter(|(_, keys)| !keys.is_empty()));
+            if names.is_empty() {
+                self.0.remove(&namespace);
+            }
+        }
+    }
+
+    /// The keys of the objects that target `service`.
+    fn keys(&self, service: &ServiceId) -> impl Iterator<Item = &String> {
+        including(service).into_iter().filter_map(|(namespace, name)| self.0.get(namespace)?.get(name)).flatten()
+    }
+
+    /// Whether any object targets `service`.
+    pub(super) fn concerns(&self, service: &ServiceId) -> bool {
+        self.keys(service).next().is_some()
     }
 
     /// The part of the indexed `set` that may apply to any of `services`.
     pub fn relevant(&self, set: &PolicySet, services: &[&ServiceId]) -> PolicySet {
-        let keys =
-            services.iter().flat_map(|service| including(service)).filter_map(|target| self.0.get(&target)).flatten();
+        let keys = services.iter().flat_map(|service| self.keys(service));
         let objects = keys.filter_map(|key| Some((key.clone(), set.objects.get(key)?.clone())));
         PolicySet { revision: set.revision, objects: objects.collect() }
     }
-}
-
-/// Returns a test for whether a service is targeted by the old or new version of a changed object.
-pub(super) fn concerned(before: &PolicySet, now: &PolicySet) -> impl Fn(&ServiceId) -> bool + use<> {
-    let objects = changes(&before.objects, &now.objects, PartialEq::eq).flat_map(|change| [change.before, change.now]);
-    let changed: BTreeSet<Target> = objects.flatten().flat_map(|stored| targets(&stored.object)).collect();
-    move |service| including(service).iter().any(|target| changed.contains(target))
 }

@@ -73,26 +73,26 @@ impl ServedService {
     /// Whether it has an endpoint that may take traffic.
     #[must_use]
     pub fn is_usable(&self) -> bool {
-        is_usable(&self.plan, &self.endpoints)
+        is_usable(&self.plan, |locality| self.endpoints.get(locality))
     }
 
     /// Whether any endpoint has a shard.
     #[must_use]
     pub fn is_sharded(&self) -> bool {
-        is_sharded(&self.endpoints)
+        is_sharded(self.endpoints.values())
     }
 }
 
-type Endpoints = BTreeMap<Locality, Arc<Vec<Endpoint>>>;
+type List = Arc<Vec<Endpoint>>;
 
-pub(super) fn is_usable(plan: &Plan, endpoints: &Endpoints) -> bool {
+pub(super) fn is_usable<'a>(plan: &Plan, list: impl Fn(&Locality) -> Option<&'a List>) -> bool {
     let healthy = plan.priorities.iter().flatten().filter(|planned| !planned.unhealthy);
-    let mut listed = healthy.filter_map(|planned| endpoints.get(&planned.locality));
+    let mut listed = healthy.filter_map(|planned| list(&planned.locality));
     listed.any(|endpoints| endpoints.iter().any(|endpoint| endpoint.health == Health::Ready))
 }
 
-pub(super) fn is_sharded(endpoints: &Endpoints) -> bool {
-    endpoints.values().any(|endpoints| endpoints.iter().any(|endpoint| endpoint.shard.is_some()))
+pub(super) fn is_sharded<'a>(mut lists: impl Iterator<Item = &'a List>) -> bool {
+    lists.any(|endpoints| endpoints.iter().any(|endpoint| endpoint.shard.is_some()))
 }
 
 /// Answers queries, and updates the answers as the inputs change.

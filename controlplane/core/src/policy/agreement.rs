@@ -114,8 +114,8 @@ impl Hasher {
         let mut known = before.objects.iter().zip(&self.hashes).peekable();
         let mut hashes = Vec::with_capacity(set.objects.len());
         for (key, stored) in &set.objects {
-            while known.next_if(|((old, _), _)| *old < key).is_some() {}
-            hashes.push(match known.next_if(|(old, _)| *old == (key, stored)) {
+            while known.next_if(|((name, old), _)| !Arc::ptr_eq(old, stored) && *name < key).is_some() {}
+            hashes.push(match known.next_if(|((_, old), _)| Arc::ptr_eq(old, stored) || *old == stored) {
                 Some((_, hash)) => *hash,
                 None => {
                     // The first call may encode thousands of objects.

@@ -328,7 +328,7 @@ spec:
                 by,
                 at,
             };
-            set.objects.insert(stored.object.key(), stored);
+            set.objects.insert(stored.object.key(), stored.into());
         }
         let other = RemoteCluster {
             name: "use1-b".parse().unwrap(),

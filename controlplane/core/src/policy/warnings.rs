@@ -10,7 +10,7 @@ use portolan_topology::policy::{LocalityPolicy, Preference, Strategy, TargetRef}
 
 use crate::catalog::model::Inputs;
 
-/// The warnings about writing `objects`, which results in `after`.
+/// The warnings about writing `objects`, which results in `after`. It needs only the policies that overlap them.
 pub(super) fn of(inputs: &Inputs, after: &PolicySet, objects: &[PolicyObject]) -> Vec<String> {
     let keys: BTreeSet<String> = objects.iter().map(PolicyObject::key).collect();
     let loosened = after.loosened().into_iter().filter(|it| keys.contains(&it.by) || keys.contains(&it.overridden));

@@ -111,9 +111,10 @@ impl PolicyService {
         let (mut warnings, mut unforced) = (Vec::new(), Vec::new());
         if let PolicyChange::Apply(objects) = &change {
             warnings = self.check_reach(&after, objects, at)?;
-            warnings.extend(super::warnings::of(&self.catalog.snapshot(), &after, objects));
+            let overlapping = after.overlapping(objects);
+            warnings.extend(super::warnings::of(&self.catalog.snapshot(), &overlapping, objects));
             unforced.extend(drains(objects).filter(|drain| !drain.spec.force).cloned());
-            let conflicts = conflicts(&after);
+            let conflicts = conflicts(&overlapping);
             for (key, conflict) in objects.iter().filter_map(|object| conflicts.get_key_value(&object.key())) {
                 let messages = conflict.iter().map(status::conflict);
                 warnings.extend(messages.map(|message| format!("{key} is Conflicted: {message}")));
@@ -257,7 +258,8 @@ pub(super) fn preview(before: &PolicySet, change: &PolicyChange) -> PolicySet {
                 let created = before.objects.get(&object.key()).map_or(u64::MAX, |stored| stored.created);
                 let (by, at) = (String::new(), Timestamp::UNIX_EPOCH);
                 let (key, object, owner) = (object.key(), object.clone(), Owner::default());
-                after.objects.insert(key, StoredPolicy { object, owner, created, revision: u64::MAX, by, at });
+                let stored = StoredPolicy { object, owner, created, revision: u64::MAX, by, at };
+                after.objects.insert(key, stored.into());
             }
         }
         PolicyChange::Delete(keys) => {

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use portolan_core::catalog::findings::Findings;
-use portolan_federation::exchange::{Entries, Exchange, MAX_RECORD, Snapshot};
+use portolan_federation::exchange::{Exchange, MAX_RECORD, Snapshot};
 use portolan_topology::feedback::Limit;
 use portolan_topology::names::{ClusterName, ServiceId};
 use tokio::sync::watch;
+
+use super::replicas::payload;
 
 const TOPIC: &str = "feedback";
 /// Shares are gossiped in steps of this size.
@@ -16,25 +18,19 @@ const MAX_RATE: f64 = 1e12;
 
 pub(super) struct Gossip {
     exchange: Exchange,
-    own: Entries,
     records: watch::Receiver<Arc<Snapshot<ClusterName>>>,
     seen: Arc<Snapshot<ClusterName>>,
 }
 
 impl Gossip {
     pub(super) fn new(exchange: Exchange) -> Self {
-        Self { records: exchange.records(), exchange, own: Entries::new(), seen: Arc::default() }
+        Self { records: exchange.records(), exchange, seen: Arc::default() }
     }
 
     /// Publishes this cluster's findings for some services.
-    pub(super) fn publish<'a>(&mut self, findings: impl Iterator<Item = (&'a ServiceId, &'a Findings)>) {
-        let mut changed = false;
-        for (service, findings) in findings {
-            changed |= super::replicas::put(&mut self.own, service.to_string(), encode(findings));
-        }
-        if changed {
-            self.exchange.gossip(TOPIC, self.own.clone());
-        }
+    pub(super) fn publish<'a>(&self, findings: impl Iterator<Item = (&'a ServiceId, &'a Findings)>) {
+        let edit = |(service, findings): (&ServiceId, _)| (service.to_string(), encode(findings).map(payload));
+        self.exchange.gossip_edits(TOPIC, findings.map(edit).collect());
     }
 
     /// The findings of other clusters that have changed since the last call.

@@ -3,6 +3,7 @@
 //! Each cluster's publisher runs the estimators on the reports of all replicas. The other replicas serve its results,
 //! and run the estimators themselves while they cannot reach it.
 
+mod activity;
 pub(crate) mod errors;
 mod gossip;
 mod outflow;

@@ -2,29 +2,23 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use portolan_core::catalog::findings::PortFindings;
-use portolan_core::catalog::model::ServedService;
 use portolan_core::catalog::served::{NameScope, PortRef};
 use portolan_core::catalog::{PlanKey, Subscription};
 use portolan_core::overrides::Mechanism;
 use portolan_topology::estimate::replay::Recorder;
-use portolan_topology::estimate::{
-    Context, Destination, Destinations, Estimator, Outcome, PathStatus, Probe, Source, Zones,
-};
+use portolan_topology::estimate::{Context, Estimator, Outcome, PathStatus, Probe, Source, Zones};
 use portolan_topology::feedback::{Estimate, Mode, Modes};
+use portolan_topology::flat_map::FlatMap;
 use portolan_topology::names::{ClusterName, Locality, ServiceId};
-use portolan_topology::plan::Route;
-use portolan_topology::service::{Endpoint, Health};
 use portolan_topology::topology::Topology;
 use portolan_xds::lrs::feed::Batch;
 use portolan_xds::resources::name::ResourceName;
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::xxh3_64;
 
-use super::outflow::Outflow;
+use super::activity::{Activity, Plans, endpoints, ready};
 
 /// A port without samples for this long, and without unhealthy paths, is idle.
 const IDLE_AFTER: Duration = Duration::from_secs(30);
@@ -36,8 +30,6 @@ const QUIET_STEP: Duration = Duration::from_millis(1200);
 const SILENT_FOR: Duration = Duration::from_secs(3);
 /// The shortest time between two computations of the other clusters' load.
 const REMOTE_LOAD_EVERY: Duration = Duration::from_secs(1);
-/// The time constant of the request rate to each destination.
-const RATE_OVER: Duration = Duration::from_secs(5);
 /// How long the state of a port without subscribers is kept.
 const KEEP_UNSUBSCRIBED: Duration = Duration::from_secs(600);
 
@@ -80,6 +72,9 @@ pub(super) struct State {
     pub(super) findings: Option<PortFindings>,
 }
 
+/// Boxed, because the nodes of a map that is filled in order stay half empty.
+pub(super) type Ports = BTreeMap<PortKey, Box<Port>>;
+
 /// One service port.
 #[derive(Debug)]
 pub(super) struct Port {
@@ -88,42 +83,29 @@ pub(super) struct Port {
     /// Whether this replica has changed the limits since it last adopted the publisher's state.
     pub(super) evaluated_here: bool,
     modes: Modes,
-    /// The served plans, by source locality.
-    served: BTreeMap<Locality, Arc<ServedService>>,
-    silent_until: BTreeMap<Locality, Duration>,
-    destinations: Destinations,
-    endpoints: BTreeMap<Locality, Arc<Vec<Endpoint>>>,
-    remote_loads: BTreeMap<Locality, f64>,
-    /// When `remote_loads` was computed, and whether the service was planned again since.
-    remote_loads_at: (Duration, bool),
-    /// This cluster's requests per second to each destination, as of the last sample.
-    rates: BTreeMap<Locality, f64>,
-    outflow: Outflow,
-    last_sample: Option<Duration>,
+    served: Plans,
+    /// The newest probe of each destination.
+    probes: FlatMap<Locality, Probe>,
+    /// `None` while the estimator has nothing to evaluate: no client reports, and nothing was learned.
+    activity: Option<Box<Activity>>,
     next_step: Duration,
     /// When the port last had a subscriber.
     used: Duration,
 }
 
 impl Port {
-    pub(super) fn new(now: Duration) -> Self {
-        Self {
+    pub(super) fn new(now: Duration) -> Box<Self> {
+        Box::new(Self {
             state: State::default(),
             paths: Vec::new(),
             evaluated_here: false,
             modes: Modes::default(),
-            served: BTreeMap::new(),
-            silent_until: BTreeMap::new(),
-            destinations: Destinations::new(),
-            endpoints: BTreeMap::new(),
-            remote_loads: BTreeMap::new(),
-            remote_loads_at: (Duration::ZERO, true),
-            rates: BTreeMap::new(),
-            outflow: Outflow::default(),
-            last_sample: None,
+            served: Plans::default(),
+            probes: FlatMap::default(),
+            activity: None,
             next_step: now,
             used: now,
-        }
+        })
     }
 
     /// Continues from a saved state or from the publisher's. `None` resets the state.
@@ -145,7 +127,7 @@ impl Port {
         match mechanism {
             Mechanism::PathHealth => {
                 self.state.estimator.forget_paths();
-                self.destinations.values_mut().for_each(|destination| destination.probe = None);
+                self.probes = FlatMap::default();
             }
             Mechanism::CapacityEstimate => self.state.estimator.forget_capacities(),
             _ => {}
@@ -161,28 +143,14 @@ impl Port {
         if !self.served.is_empty() {
             self.used = now;
         }
-        self.served.clear();
+        let before = std::mem::take(&mut self.served);
         for Subscription { query, served, modes, .. } in subscriptions {
             self.served.insert(query.client.clone(), served.clone());
             self.modes = *modes;
         }
-        let mut before = (std::mem::take(&mut self.destinations), std::mem::take(&mut self.endpoints));
-        for served in self.served.values() {
-            for planned in served.plan.priorities.iter().flatten() {
-                let locality = &planned.locality;
-                let listed = served.endpoints.get(locality).filter(|_| !self.endpoints.contains_key(locality));
-                let Some(endpoints) = listed else { continue };
-                let mut destination = before.0.remove(locality).unwrap_or_default();
-                if !before.1.get(locality).is_some_and(|before| Arc::ptr_eq(before, endpoints)) {
-                    describe(&mut destination, endpoints, planned.route);
-                }
-                self.destinations.insert(locality.clone(), destination);
-                self.endpoints.insert(locality.clone(), endpoints.clone());
-            }
-        }
-        self.silent_until.retain(|source, _| self.served.contains_key(source));
-        self.rates.retain(|destination, _| self.endpoints.contains_key(destination));
-        (self.remote_loads_at.1, self.next_step) = (true, now);
+        self.probes.retain(|destination, _| endpoints(&self.served, destination).is_some());
+        self.activity.iter_mut().for_each(|activity| activity.follow(&before, &self.served));
+        self.next_step = now;
     }
 
     /// Records the reports of the clients at `source`. They count only if a client there subscribes to the port.
@@ -190,38 +158,37 @@ impl Port {
         if self.is_off() || !self.served.contains_key(source) {
             return;
         }
-        if batch.silent && self.silent_until.insert(source.clone(), now + SILENT_FOR).is_none_or(|until| until < now) {
+        let activity = self.activity.get_or_insert_with(|| Activity::new(&self.served));
+        activity.last_report = Some(now);
+        let silent_until = &mut activity.silent_until;
+        if batch.silent && silent_until.insert(source.clone(), now + SILENT_FOR).is_none_or(|until| until < now) {
             self.next_step = now;
         }
         if batch.samples.is_empty() {
             return;
         }
-        let decay = self.decay(now);
-        self.rates.values_mut().for_each(|rate| *rate *= decay);
-        (self.last_sample, self.next_step) = (Some(now), now);
-        for (destination, samples) in batch.samples.into_iter().filter(|(it, _)| self.endpoints.contains_key(it)) {
-            let issued: f64 = samples.iter().map(|sample| sample.issued as f64).sum();
-            samples.into_iter().for_each(|sample| self.state.estimator.record(source, &destination, sample));
-            *self.rates.entry(destination).or_default() += issued / RATE_OVER.as_secs_f64();
+        activity.sampled(now);
+        self.next_step = now;
+        for (destination, samples) in batch.samples {
+            if activity.destinations.contains_key(&destination) {
+                activity.add_calls(&destination, samples.iter().map(|sample| sample.issued as f64).sum());
+                samples.into_iter().for_each(|sample| self.state.estimator.record(source, &destination, sample));
+            }
         }
     }
 
     /// This cluster's requests per second to each destination.
     pub(super) fn rates(&self, now: Duration) -> impl Iterator<Item = (&Locality, f64)> {
-        let decay = self.decay(now);
-        self.rates.iter().map(move |(destination, rate)| (destination, rate * decay))
+        self.activity.iter().flat_map(move |activity| activity.rates(now))
     }
 
     /// Measures the fraction of calls that leave their region, and returns a note for `status` if it has stayed high.
     pub(super) fn outflow(&mut self, now: Duration) -> Option<String> {
         let region = self.served.keys().next().map(|source| &source.region).filter(|_| self.has_traffic(now));
-        let leaving = self.rates.iter().filter(|(to, _)| region.is_some_and(|region| *region != to.region));
-        self.outflow.update(leaving.map(|(_, rate)| rate).sum::<f64>() / self.rates.values().sum::<f64>(), now);
-        self.outflow.note(self.served.values().map(|served| &served.plan), &self.paths, now)
-    }
-
-    fn decay(&self, now: Duration) -> f64 {
-        self.last_sample.map_or(0.0, |at| (-now.saturating_sub(at).div_duration_f64(RATE_OVER)).exp())
+        let Activity { rates, outflow, .. } = self.activity.as_deref_mut()?;
+        let leaving = rates.iter().filter(|(to, _)| region.is_some_and(|region| *region != to.region));
+        outflow.update(leaving.map(|(_, rate)| rate).sum::<f64>() / rates.values().sum::<f64>(), now);
+        outflow.note(self.served.values().map(|served| &served.plan), &self.paths, now)
     }
 
     pub(super) fn estimator(&self) -> &Estimator {
@@ -234,7 +201,15 @@ impl Port {
     }
 
     pub(super) fn has_traffic(&self, now: Duration) -> bool {
-        self.last_sample.is_some_and(|at| now < at + IDLE_AFTER)
+        self.activity.as_ref().and_then(|it| it.last_sample).is_some_and(|at| now < at + IDLE_AFTER)
+    }
+
+    /// Whether a step could change nothing. A zone in trouble also limits the ports that have no calls.
+    fn is_dormant(&self, zones: &Zones, now: Duration) -> bool {
+        self.activity.as_ref().and_then(|it| it.last_report).is_none_or(|at| now >= at + IDLE_AFTER)
+            && self.state.findings.is_none()
+            && self.state.estimator.is_blank()
+            && zones.is_quiet()
     }
 
     pub(super) fn has_expired(&self, now: Duration) -> bool {
@@ -256,15 +231,14 @@ impl Port {
         now: Duration,
         compute: impl FnOnce(&PlanKey) -> BTreeMap<Locality, f64>,
     ) {
-        let (at, outdated) = self.remote_loads_at;
-        if let Some(client) = self.served.keys().next().cloned()
-            && outdated
+        if self.has_traffic(now)
+            && let Some((client, activity)) = self.served.keys().next().zip(self.activity.as_mut())
+            && let (at, false) = activity.remote_loads_at
             && now >= at + REMOTE_LOAD_EVERY
-            && self.has_traffic(now)
         {
-            self.remote_loads =
-                compute(&PlanKey { service: key.service.clone(), port: key.port, scope: key.scope, client });
-            self.remote_loads_at = (now, false);
+            let key =
+                PlanKey { service: key.service.clone(), port: key.port, scope: key.scope, client: client.clone() };
+            (activity.remote_loads, activity.remote_loads_at) = (compute(&key).into(), (now, true));
         }
     }
 
@@ -283,28 +257,31 @@ impl Port {
         self.next_step = now + IDLE_STEP;
         let Some(first) = self.served.values().next().filter(|_| !self.is_off()) else {
             outcome.changed = std::mem::take(&mut self.state) != State::default();
-            (self.paths, self.last_sample) = (Vec::new(), None);
+            (self.paths, self.activity) = (Vec::new(), None);
             return outcome;
         };
-        // Capacity is estimated only where this cluster sends calls.
-        for locality in self.rates.keys() {
-            let loads = [&self.remote_loads, other_ports].into_iter().filter_map(|loads| loads.get(locality));
-            if let Some(destination) = self.destinations.get_mut(locality) {
-                destination.remote_load = loads.fold(0.0, |sum, load| sum + load);
-            }
+        if self.is_dormant(zones, now) {
+            (self.state.estimator, self.activity) = (Estimator::default(), None);
+            return outcome;
         }
-        for (locality, destination) in &mut self.destinations {
-            if let Some(probe) = &mut destination.probe {
-                probe.answered_before = self.state.answering.contains(&locality.cluster);
+        let activity = self.activity.get_or_insert_with(|| Activity::new(&self.served));
+        for (locality, destination) in &mut activity.destinations {
+            // Capacity is estimated only where this cluster sends calls.
+            if activity.rates.contains_key(locality) {
+                let loads = [activity.remote_loads.get(locality), other_ports.get(locality)];
+                destination.remote_load = loads.into_iter().flatten().fold(0.0, |sum, load| sum + load);
             }
+            let answered_before = || self.state.answering.contains(&locality.cluster);
+            destination.probe =
+                self.probes.get(locality).map(|it| Probe::new(it.started, it.answered, answered_before()));
         }
         let sources = self.served.iter().map(|(locality, served)| {
             let mut source = Source::new(&served.plan);
-            source.silent = self.silent_until.get(locality).is_some_and(|until| now < *until);
+            source.silent = activity.silent_until.get(locality).is_some_and(|until| now < *until);
             source
         });
         let sources: Vec<Source<'_>> = sources.collect();
-        let mut context = Context::new(topology, &first.policy, &sources, &self.destinations);
+        let mut context = Context::new(topology, &first.policy, &sources, &activity.destinations);
         (context.modes, context.zones) = (self.modes, Some(zones));
         outcome = match recorder {
             Some(recorder) => recorder.step(&mut self.state.estimator, &context, now),
@@ -313,7 +290,7 @@ impl Port {
         outcome.changed |= !outcome.transitions.is_empty()
             || match &self.state.findings {
                 Some(findings) => findings.follows_estimates != (self.modes.capacity == Mode::Enforce),
-                None => self.last_sample.is_some(),
+                None => activity.last_sample.is_some(),
             };
         if outcome.changed {
             self.conclude(key, now);
@@ -342,22 +319,28 @@ impl Port {
         });
     }
 
-    /// The destinations that can be probed, each with its newest probe.
+    /// The destinations that can be probed, each with its newest probe. A destination may be repeated.
     pub(super) fn probes(&self) -> impl Iterator<Item = (&Locality, Option<Probe>)> {
-        let ready = self.destinations.iter().filter(|(_, it)| self.is_probed() && !it.endpoints.is_empty());
-        ready.map(|(locality, destination)| (locality, destination.probe))
+        // The plans of most sources share their endpoints.
+        let mut last = None;
+        let all = self.served.values().map(|served| &*served.endpoints).filter(|_| self.is_probed());
+        let distinct = all.filter(move |it| last.replace(*it).is_none_or(|last| !std::ptr::eq(last, *it)));
+        let usable = distinct.flatten().filter(|(_, endpoints)| ready(endpoints).next().is_some());
+        usable.map(|(locality, _)| (locality, self.probes.get(locality).copied()))
     }
 
     pub(super) fn ready_addresses(&self, destination: &Locality) -> Vec<SocketAddr> {
-        let listed = self.endpoints.get(destination).filter(|_| self.is_probed());
+        let listed = endpoints(&self.served, destination).filter(|_| self.is_probed());
         listed.into_iter().flat_map(|endpoints| ready(endpoints)).map(|endpoint| endpoint.address).collect()
     }
 
     /// Records the result of a probe.
     pub(super) fn probed(&mut self, locality: &Locality, started: Duration, answered: bool) -> Probed {
         let answered_before = self.state.answering.contains(&locality.cluster);
-        let Some(destination) = self.destinations.get_mut(locality) else { return Probed::NoNews };
-        let before = destination.probe.replace(Probe::new(started, answered, answered_before));
+        if endpoints(&self.served, locality).is_none() {
+            return Probed::NoNews;
+        }
+        let before = self.probes.insert(locality.clone(), Probe::new(started, answered, answered_before));
         self.next_step = started;
         if answered && self.state.answering.insert(locality.cluster.clone()) {
             Probed::FirstAnswer
@@ -376,16 +359,6 @@ pub(super) enum Probed {
     FirstAnswer,
     StoppedAnswering,
     NoNews,
-}
-
-fn ready(endpoints: &[Endpoint]) -> impl Iterator<Item = &Endpoint> {
-    endpoints.iter().filter(|endpoint| endpoint.health == Health::Ready)
-}
-
-fn describe(destination: &mut Destination, endpoints: &[Endpoint], route: Route) {
-    destination.endpoints = ready(endpoints).map(|endpoint| xxh3_64(endpoint.address.to_string().as_bytes())).collect();
-    let weights = ready(endpoints).filter(|_| route == Route::Direct).map(|endpoint| f64::from(endpoint.weight.get()));
-    destination.weight = weights.fold(0.0, |sum, weight| sum + weight);
 }
 
 /// Rounds to three significant digits, which are short in gossip and parse to the same number in every cluster.

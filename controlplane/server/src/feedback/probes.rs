@@ -1,14 +1,15 @@
 //! Probes: TCP connections from the control plane to a few ready endpoints of a destination.
 //!
-//! A result counts only for the port that was probed, because a NetworkPolicy may block one service and admit another.
+//! A result counts only for the ports with the same addresses, because a NetworkPolicy may block one service and admit another.
 //! Routine probes rotate among services instead. When a destination stops answering one service, all others probe it.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::future::pending;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, Shared};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use portolan_federation::net::Net;
@@ -17,18 +18,19 @@ use portolan_topology::names::{ClusterName, Locality};
 use portolan_topology::topology::Topology;
 use tokio::sync::watch;
 
-use super::port::{Port, PortKey};
+use super::port::{Port, PortKey, Ports};
 
 /// How many endpoints a probe tries.
 const ENDPOINTS: usize = 4;
 /// The interval between routine probes of each destination.
 const ROUTINE_EVERY: Duration = Duration::from_secs(30);
 /// A port that has probed a destination this recently does not probe it again when another port's probe fails.
+/// A first probe takes such a recent result from a port with the same addresses.
 const RECENT: Duration = Duration::from_secs(2);
 /// The maximum number of concurrent probes, and how many of them may be routine.
 const MAX_RUNNING: usize = 128;
 const MAX_ROUTINE: usize = 32;
-/// How many first probes start in one step. After a restart, every destination of every port needs one.
+/// How many first probes connect in one step. After a restart, every destination of every port needs one.
 const FIRST_PER_STEP: usize = 100;
 
 type Target = (PortKey, Locality);
@@ -48,9 +50,11 @@ pub(super) struct Probes {
     topology: watch::Receiver<Arc<Topology>>,
     urgent: VecDeque<Target>,
     routine: BTreeSet<Target>,
-    /// The targets that were never probed, and how many of them may still start in this step.
-    first: BTreeSet<Target>,
+    /// The ports with destinations that they have never probed, and how many probes may still connect for them in this step.
+    first: BTreeSet<PortKey>,
     first_allowed: usize,
+    /// The start and result of the recent probes, by all the addresses that they chose from.
+    recent: HashMap<Vec<SocketAddr>, (Duration, Shared<BoxFuture<'static, bool>>)>,
     running: FuturesUnordered<BoxFuture<'static, Finished>>,
     /// The targets that are urgent or running.
     busy: BTreeSet<Target>,
@@ -74,6 +78,7 @@ impl Probes {
             routine: BTreeSet::new(),
             first: BTreeSet::new(),
             first_allowed: FIRST_PER_STEP,
+            recent: HashMap::new(),
             running: FuturesUnordered::new(),
             busy: BTreeSet::new(),
             next_routine: now + ROUTINE_EVERY,
@@ -84,12 +89,13 @@ impl Probes {
     /// Queues the probes that a port's estimator has `asked` for, and those of destinations that the port has never probed.
     pub(super) fn request(&mut self, key: &PortKey, port: &Port, asked: BTreeSet<Locality>) {
         asked.into_iter().for_each(|destination| self.hurry((key.clone(), destination)));
-        let new = port.probes().filter(|(_, probe)| probe.is_none()).map(|(it, _)| (key.clone(), it.clone()));
-        self.first.extend(new.filter(|target| !self.busy.contains(target)));
+        if port.probes().any(|(_, probe)| probe.is_none()) {
+            self.first.insert(key.clone());
+        }
     }
 
     /// Queues a probe of `destination` for every port that it has answered, after it stopped answering one of them.
-    pub(super) fn suspect(&mut self, destination: &Locality, ports: &BTreeMap<PortKey, Port>, now: Duration) {
+    pub(super) fn suspect(&mut self, destination: &Locality, ports: &Ports, now: Duration) {
         for (key, port) in ports {
             let newest = port.probes().find(|(locality, _)| *locality == destination).and_then(|(_, probe)| probe);
             if newest.is_some_and(|probe| probe.answered && now >= probe.started + RECENT) {
@@ -100,7 +106,6 @@ impl Probes {
 
     fn hurry(&mut self, target: Target) {
         self.routine.remove(&target);
-        self.first.remove(&target);
         if self.busy.insert(target.clone()) {
             self.urgent.push_back(target);
         }
@@ -108,8 +113,9 @@ impl Probes {
 
     /// Begins a step. Queues the routine probes if they are due. Each destination gets up to two: from the port with the oldest
     /// successful probe, and from the port with the oldest failed one.
-    pub(super) fn schedule(&mut self, ports: &BTreeMap<PortKey, Port>, now: Duration) {
+    pub(super) fn schedule(&mut self, ports: &Ports, now: Duration) {
         self.first_allowed = FIRST_PER_STEP;
+        self.recent.retain(|_, (started, _)| now < *started + RECENT);
         if now < self.next_routine {
             return;
         }
@@ -124,40 +130,60 @@ impl Probes {
         self.routine.extend(oldest.into_iter().map(|((destination, _), (_, key))| (key.clone(), destination.clone())));
     }
 
-    fn next_first(&mut self) -> Option<Target> {
-        self.first_allowed = self.first_allowed.checked_sub(1)?;
-        self.first.pop_first()
+    /// Starts waiting probes, up to the concurrency limits.
+    pub(super) fn start(&mut self, ports: &Ports, now: Duration) {
+        while self.running.len() < MAX_RUNNING {
+            if let Some(target) = self.urgent.pop_front() {
+                self.run(target, ports, false, now);
+            } else if self.running.len() >= MAX_ROUTINE {
+                return;
+            } else if let Some(target) = self.routine.pop_first() {
+                self.hurry(target);
+            } else if self.first_allowed > 0
+                && let Some(key) = self.first.pop_first()
+            {
+                let new = ports.get(&key).into_iter().flat_map(|port| port.probes()).filter(|(_, it)| it.is_none());
+                for destination in BTreeSet::from_iter(new.map(|(destination, _)| destination)) {
+                    let target = (key.clone(), destination.clone());
+                    if self.busy.insert(target.clone()) {
+                        self.run(target, ports, true, now);
+                    }
+                }
+            } else {
+                return;
+            }
+        }
     }
 
-    /// Starts waiting probes, up to the concurrency limits.
-    pub(super) fn start(&mut self, ports: &BTreeMap<PortKey, Port>, now: Duration) {
-        while self.running.len() < MAX_RUNNING {
-            if self.urgent.is_empty() && self.running.len() < MAX_ROUTINE {
-                let Some(target) = self.routine.pop_first().or_else(|| self.next_first()) else { return };
-                self.hurry(target);
-                continue;
-            }
-            let Some(target) = self.urgent.pop_front() else { return };
-            let mut addresses = ports.get(&target.0).map(|port| port.ready_addresses(&target.1)).unwrap_or_default();
-            if target.1.cluster != self.cluster {
-                let topology = self.topology.borrow();
-                addresses.retain(|address| may_probe(&topology, &target.1.cluster, address.ip()));
-            }
-            if addresses.is_empty() {
-                self.busy.remove(&target);
-                continue;
-            }
-            self.turn = self.turn.wrapping_add(1);
-            let first = self.turn % addresses.len();
-            addresses.rotate_left(first);
-            // Neighboring addresses are often on one node.
-            let stride = (addresses.len() / ENDPOINTS).max(1);
-            let sample = addresses.iter().step_by(stride).take(ENDPOINTS).map(ToString::to_string);
-            let answers = any_answers(self.net.clone(), sample.collect());
-            let (key, destination) = target;
-            self.running
-                .push(answers.map(move |answered| Finished { key, destination, started: now, answered }).boxed());
+    /// Starts the probe of a busy target, or joins one of the same addresses.
+    fn run(&mut self, target: Target, ports: &Ports, is_first: bool, now: Duration) {
+        let mut addresses = ports.get(&target.0).map(|port| port.ready_addresses(&target.1)).unwrap_or_default();
+        if target.1.cluster != self.cluster {
+            let topology = self.topology.borrow();
+            addresses.retain(|address| may_probe(&topology, &target.1.cluster, address.ip()));
         }
+        if addresses.is_empty() {
+            self.busy.remove(&target);
+            return;
+        }
+        let same = self.recent.get(&addresses).filter(|(_, answers)| is_first || answers.peek().is_none()).cloned();
+        let (started, answers) = same.unwrap_or_else(|| {
+            self.first_allowed = self.first_allowed.saturating_sub(usize::from(is_first));
+            let new = (now, any_answers(self.net.clone(), self.sample(&addresses)).boxed().shared());
+            self.recent.insert(addresses, new.clone());
+            new
+        });
+        let (key, destination) = target;
+        self.running.push(answers.map(move |answered| Finished { key, destination, started, answered }).boxed());
+    }
+
+    /// The next few of `addresses` to try.
+    fn sample(&mut self, addresses: &[SocketAddr]) -> Vec<String> {
+        self.turn = self.turn.wrapping_add(1);
+        let (earlier, later) = addresses.split_at(self.turn % addresses.len());
+        // Neighboring addresses are often on one node.
+        let stride = (addresses.len() / ENDPOINTS).max(1);
+        later.iter().chain(earlier).step_by(stride).take(ENDPOINTS).map(ToString::to_string).collect()
     }
 
     /// Waits for a probe to finish.
@@ -171,7 +197,6 @@ impl Probes {
 #[cfg(test)]
 mod tests {
     use std::io;
-    use std::net::SocketAddr;
 
     use async_trait::async_trait;
     use parking_lot::Mutex;
@@ -221,7 +246,7 @@ mod tests {
     }
 
     /// A port with endpoints in `use1-a`.
-    fn port_with(port: u16, addresses: &[&str]) -> (PortKey, Port) {
+    fn port_with(port: u16, addresses: &[&str]) -> (PortKey, Box<Port>) {
         let key = PortKey { service: "checkout.shop".parse().unwrap(), port, scope: NameScope::Federation };
         let Served::Present(served) = served(addresses).to_model() else { panic!("it has an endpoint") };
         let subscription =
@@ -267,9 +292,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn first_probes_are_spread_over_steps_and_delay_no_urgent_one() {
-        let net = fake(&["10.0.0.1:80"]);
+        let addresses = Vec::from_iter((1..=250).map(|last| format!("10.0.0.{last}:80")));
+        let net = fake(&Vec::from_iter(addresses.iter().map(String::as_str)));
         let mut probes = probes_of("use1-a", "127.0.0.1", &net);
-        let ports: BTreeMap<_, _> = (1..=250).map(|port| port_with(port, &["10.0.0.1:80"])).collect();
+        let ports: Ports = (1..).zip(&addresses).map(|(port, address)| port_with(port, &[address])).collect();
         for (key, port) in &ports {
             let urgent = port.probes().map(|(it, _)| it.clone()).filter(|_| key.port > 240);
             probes.request(key, port, urgent.collect());
@@ -283,6 +309,32 @@ mod tests {
             }
             assert_eq!(net.dialed.lock().len(), dialed);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn ports_with_the_same_addresses_share_a_probe_unless_it_ended_before_their_symptoms() {
+        let net = fake(&["10.0.0.1:80"]);
+        let mut probes = probes_of("use1-a", "127.0.0.1", &net);
+        let address = |port| if port == 200 { "10.0.0.2:80" } else { "10.0.0.1:80" };
+        let ports: Ports = (1..=200).map(|port| port_with(port, &[address(port)])).collect();
+        // How many ports are answered, and how many connections were tried so far.
+        let mut round = async |urgent: bool| {
+            for (key, port) in ports.iter().take(if urgent { 100 } else { 200 }) {
+                let asked = port.probes().map(|(it, _)| it.clone()).filter(|_| urgent);
+                probes.request(key, port, asked.collect());
+            }
+            probes.first.retain(|_| !urgent);
+            probes.start(&ports, Duration::ZERO);
+            let mut answered = 0;
+            while !probes.running.is_empty() {
+                answered += usize::from(probes.next().await.answered);
+                probes.start(&ports, Duration::ZERO);
+            }
+            (answered, net.dialed.lock().len())
+        };
+        assert_eq!(round(false).await, (199, 2));
+        net.open.lock().clear();
+        assert_eq!(round(true).await, (0, 3));
     }
 
     #[tokio::test(start_paused = true)]

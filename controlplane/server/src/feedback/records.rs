@@ -1,6 +1,6 @@
 //! The stage's two records in the data directory: the state of each port, and demand. Only what has changed is written.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -42,8 +42,8 @@ struct Demand {
 
 pub(super) struct Records {
     disk: Arc<dyn Disk>,
-    /// Whether the ports have changed since the last write.
-    pub(super) ports_changed: bool,
+    /// The ports that have changed since the last write.
+    pub(super) ports_changed: BTreeSet<String>,
     /// The demand, if it has changed since the last write.
     pub(super) demand: Option<Rates>,
     next_write: Duration,
@@ -52,21 +52,16 @@ pub(super) struct Records {
     writing: Option<JoinHandle<()>>,
 }
 
-/// Each record's writer, and what it wrote.
+/// Each record's writer, and the demand that was written.
 struct Written {
-    ports: (Writer, Entries),
+    ports: Writer,
     demand: (Writer, Rates),
 }
 
 impl Written {
-    fn write_ports(&mut self, disk: &dyn Disk, all: Entries) {
-        let (writer, before) = &mut self.ports;
-        let whole = writer.needs_whole();
-        let names: Vec<String> =
-            if whole { all.keys().cloned().collect() } else { differing(before, &all, &Selection::all()) };
-        let ports = names.iter().map(|name| (name.clone(), all.get(name).and_then(raw)));
-        logged(writer.write(disk, whole, &Ports { format: FORMAT, ports: ports.collect() }));
-        *before = all;
+    fn write_ports(&mut self, disk: &dyn Disk, whole: bool, states: Vec<(String, Option<Bytes>)>) {
+        let ports = states.iter().map(|(name, state)| (name.clone(), state.as_ref().and_then(raw)));
+        logged(self.ports.write(disk, whole, &Ports { format: FORMAT, ports: ports.collect() }));
     }
 
     fn write_demand(&mut self, disk: &dyn Disk, all: Rates) {
@@ -82,10 +77,9 @@ impl Written {
 
 impl Records {
     pub(super) fn new(disk: Arc<dyn Disk>) -> Self {
-        let written =
-            Written { ports: (Writer::new(PORTS), Entries::new()), demand: (Writer::new(DEMAND), Rates::new()) };
+        let written = Written { ports: Writer::new(PORTS), demand: (Writer::new(DEMAND), Rates::new()) };
         let written = Arc::new(Mutex::new(written));
-        Self { disk, ports_changed: false, demand: None, next_write: Duration::ZERO, written, writing: None }
+        Self { disk, ports_changed: BTreeSet::new(), demand: None, next_write: Duration::ZERO, written, writing: None }
     }
 
     pub(super) fn load_ports(&self) -> Vec<(PortKey, State)> {
@@ -107,15 +101,18 @@ impl Records {
     /// Starts to write what has changed, unless a write is recent or still running. `ports` has each state as JSON.
     pub(super) fn save(&mut self, ports: &Entries, now: Duration) {
         let is_free = now >= self.next_write && self.writing.as_ref().is_none_or(JoinHandle::is_finished);
-        if !is_free || (!self.ports_changed && self.demand.is_none()) {
+        if !is_free || (self.ports_changed.is_empty() && self.demand.is_none()) {
             return;
         }
-        let ports = std::mem::take(&mut self.ports_changed).then(|| ports.clone());
+        let (changed, whole) = (std::mem::take(&mut self.ports_changed), self.written.lock().ports.needs_whole());
+        let state = |name: &String| (name.clone(), ports.get(name).cloned());
+        let ports = (!changed.is_empty())
+            .then(|| if whole { ports.keys().map(state).collect() } else { changed.iter().map(state).collect() });
         let (disk, written, demand) = (self.disk.clone(), self.written.clone(), self.demand.take());
         self.next_write = now + WRITE_EVERY;
         self.writing = Some(tokio::task::spawn_blocking(move || {
             let mut written = written.lock();
-            ports.into_iter().for_each(|ports| written.write_ports(&*disk, ports));
+            ports.into_iter().for_each(|ports| written.write_ports(&*disk, whole, ports));
             demand.into_iter().for_each(|demand| written.write_demand(&*disk, demand));
         }));
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use portolan_core::catalog::call::Call;
 use portolan_core::catalog::served::Query;
-use portolan_federation::exchange::{Entries, Exchange, Message, Role, Snapshot};
+use portolan_federation::exchange::{Exchange, Message, Role, Snapshot};
 use portolan_topology::estimate::PathStatus;
 use portolan_topology::names::{NodeName, ServiceId, ZoneName};
 use portolan_xds::lrs::feed::Batch;
@@ -69,11 +69,12 @@ pub(super) struct Replicas {
     forwarded: VecDeque<(Duration, Vec<(Query, Batch)>)>,
     /// When a new follower adopts the publisher's state.
     adopt_at: Option<Duration>,
-    own_clients: Entries,
+    /// Whether the cluster has other replicas.
+    replicated: bool,
 }
 
 impl Replicas {
-    pub(super) fn new(exchange: Exchange) -> Self {
+    pub(super) fn new(exchange: Exchange, replicated: bool) -> Self {
         Self {
             roles: exchange.role(),
             role: Role::Unconnected,
@@ -82,7 +83,7 @@ impl Replicas {
             samples: exchange.receive(SAMPLES),
             forwarded: VecDeque::new(),
             adopt_at: None,
-            own_clients: Entries::new(),
+            replicated,
             exchange,
         }
     }
@@ -170,19 +171,19 @@ impl Replicas {
         unheard.into_iter().flat_map(|(_, batches)| batches).collect()
     }
 
-    pub(super) fn share_clients(&mut self, clients: impl Iterator<Item = (ServiceId, Clients)>) {
-        let mut changed = false;
-        for (service, clients) in clients {
-            let payload = serde_json::to_vec(&clients).ok().filter(|_| clients != Clients::default());
-            changed |= put(&mut self.own_clients, service.to_string(), payload);
-        }
-        if changed {
-            self.exchange.share(CLIENTS, self.own_clients.clone());
+    pub(super) fn share_clients(&self, clients: impl Iterator<Item = (ServiceId, Clients)>) {
+        let edit = |(service, clients): (ServiceId, Clients)| {
+            let json = serde_json::to_vec(&clients).ok().filter(|_| clients != Clients::default());
+            (service.to_string(), json.map(payload))
+        };
+        if self.replicated {
+            self.exchange.share_edits(CLIENTS, clients.map(edit).collect());
         }
     }
 
-    pub(super) fn share_states(&self, states: Entries) {
-        self.exchange.share(STATES, states);
+    /// Sets or removes the shared state of some ports.
+    pub(super) fn share_states(&self, states: Vec<(String, Option<bytes::Bytes>)>) {
+        self.exchange.share_edits(STATES, states);
     }
 
     pub(super) fn share_outflows(&self, outflows: &Outflows) {
@@ -210,15 +211,9 @@ impl Replicas {
     }
 }
 
-/// Sets or removes an entry, and returns whether that changed it.
-pub(super) fn put(entries: &mut Entries, key: String, payload: Option<Vec<u8>>) -> bool {
-    let differs = entries.get(&key).map(AsRef::as_ref) != payload.as_deref();
-    match payload {
-        Some(payload) if differs => drop(entries.insert(key, bytes::Bytes::copy_from_slice(&payload))),
-        Some(_) => {}
-        None => drop(entries.remove(&key)),
-    }
-    differs
+/// A payload without the spare capacity of the buffer that it was written to.
+pub(super) fn payload(json: Vec<u8>) -> bytes::Bytes {
+    bytes::Bytes::copy_from_slice(&json)
 }
 
 fn decode<T: DeserializeOwned>(payload: &[u8]) -> Option<T> {

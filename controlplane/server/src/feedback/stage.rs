@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use portolan_core::catalog::Demand;
 use portolan_core::catalog::call::Call;
@@ -15,6 +16,7 @@ use portolan_core::overrides::Mechanism;
 use portolan_core::tasks::changed;
 use portolan_federation::exchange::Entries;
 use portolan_federation::fleet::POLICY_FEEDBACK_FIELDS;
+use portolan_topology::changes::put;
 use portolan_topology::estimate::{PathState, PathStatus, STEP, Zones};
 use portolan_topology::names::{Locality, ServiceId, ZoneName};
 use portolan_xds::lrs::demand::{Meter, Rates};
@@ -27,11 +29,11 @@ use tokio_util::sync::CancellationToken;
 use super::errors::Errors;
 use super::gossip::Gossip;
 use super::paths::PathShown;
-use super::port::{Port, PortKey, Probed, State};
+use super::port::{Port, PortKey, Ports, Probed, State};
 use super::probes::{Finished, Probes};
 use super::recordings::Recordings;
 use super::records::Records;
-use super::replicas::{Changes, Clients, Replicas, put};
+use super::replicas::{Changes, Clients, Replicas, payload};
 use super::{Feedback, Inputs, Outflows};
 
 /// The stage's clock starts here, so that times before the start can be expressed.
@@ -55,7 +57,7 @@ pub(super) struct Stage {
     meter: Meter,
     /// The demand of this replica's clients for cluster-local names.
     local_demand: LocalDemand,
-    ports: BTreeMap<PortKey, Port>,
+    ports: Ports,
     /// The state of each port, as JSON.
     states: Entries,
     /// The queries that this replica's catalog serves, by service.
@@ -87,7 +89,7 @@ struct Dirty {
     ports: BTreeSet<PortKey>,
     /// The services whose subscriptions or cluster-local demand have changed, here or at another replica.
     services: BTreeSet<ServiceId>,
-    /// Whether the state that this replica shares has changed, even if no port has.
+    /// Whether this replica's role has changed which of its ports it shares.
     shared: bool,
 }
 
@@ -109,7 +111,7 @@ impl Stage {
             recordings: Arc::default(),
             errors: Arc::default(),
             probes: Probes::new(inputs.net.clone(), inputs.cluster.clone(), inputs.topology.clone(), ORIGIN),
-            replicas: Replicas::new(exchange.clone()),
+            replicas: Replicas::new(exchange.clone(), replicated),
             gossip: Gossip::new(exchange),
             records,
             dirty: Dirty::default(),
@@ -128,7 +130,7 @@ impl Stage {
         stage.update_controls();
         stage.publish_demand();
         stage.publish(ORIGIN);
-        (stage.records.ports_changed, stage.records.demand) = (false, None);
+        (stage.records.ports_changed, stage.records.demand) = (BTreeSet::new(), None);
         let feedback = Feedback {
             feed,
             demand: stage.demand.subscribe(),
@@ -392,19 +394,26 @@ impl Stage {
 
     /// Passes what has changed to the catalog, the other clusters, the other replicas and the admin API.
     fn publish(&mut self, now: Duration) {
-        let Dirty { ports, mut services, mut shared } = std::mem::take(&mut self.dirty);
+        let Dirty { ports, mut services, shared } = std::mem::take(&mut self.dirty);
         let clients = services.iter().map(|service| {
             let queries = self.queries.get(service).into_iter().flatten().cloned().collect();
             let local_demand = self.local_demand.get(service).cloned().unwrap_or_default();
             (service.clone(), Clients { queries, local_demand })
         });
         self.replicas.share_clients(clients);
+        let (mut edits, mut changed) = (Vec::new(), shared);
         for key in ports {
             let state = self.ports.get(&key).map(|port| &port.state).filter(|state| **state != State::default());
-            if put(&mut self.states, key.name().to_string(), state.and_then(|state| serde_json::to_vec(state).ok())) {
-                (shared, self.records.ports_changed) = (true, true);
+            let (name, json) = (key.name().to_string(), state.and_then(|it| serde_json::to_vec(it).ok()).map(payload));
+            if put(&mut self.states, name.clone(), json.clone()) != json {
+                self.records.ports_changed.insert(name);
+                changed = true;
             }
+            edits.push(self.state_to_share(&key));
             services.insert(key.service);
+        }
+        if shared {
+            edits.extend(self.ports.keys().map(|key| self.state_to_share(key)));
         }
         let own: Vec<_> = services.into_iter().map(|service| (self.findings(&service), service)).collect();
         self.gossip.publish(own.iter().map(|(findings, service)| (service, findings)));
@@ -413,10 +422,8 @@ impl Stage {
         if !findings.is_empty() {
             self.inputs.catalog.set_findings(findings);
         }
-        if shared {
-            self.replicas.share_states(self.states_to_share());
-        }
-        if shared || now >= self.next_show {
+        self.replicas.share_states(edits);
+        if changed || now >= self.next_show {
             self.next_show = now + SHOW_EVERY;
             let unhealthy =
                 self.ports.iter().map(|(key, port)| (key, &port.paths)).filter(|(_, paths)| !paths.is_empty());
@@ -448,12 +455,12 @@ impl Stage {
         Findings { ports: ports.collect(), local_demand: local_demand.collect() }
     }
 
-    fn states_to_share(&self) -> Entries {
-        if self.replicas.publishes() {
-            return self.states.clone();
-        }
-        let names = self.ports.iter().filter(|(_, port)| port.evaluated_here).map(|(key, _)| key.name().to_string());
-        names.filter_map(|name| self.states.get(&name).cloned().map(|state| (name, state))).collect()
+    /// The name of a port, and its state if this replica shares it. A follower shares only what it has limited itself.
+    fn state_to_share(&self, key: &PortKey) -> (String, Option<Bytes>) {
+        let name = key.name().to_string();
+        let is_shared = self.replicas.publishes() || self.ports.get(key).is_some_and(|port| port.evaluated_here);
+        let state = self.states.get(&name).filter(|_| is_shared).cloned();
+        (name, state)
     }
 }
 

@@ -13,6 +13,7 @@ mod identity;
 pub mod known;
 mod merge;
 mod open_calls;
+mod progress;
 mod retries;
 pub mod service;
 pub mod store;

@@ -7,9 +7,8 @@
 //! most [`MAX_SERIES`] series with [`MAX_METRICS`] each. One stream cannot fill the store, and each series is charged to
 //! the memory budget of the client that created it.
 
-use std::borrow::Borrow;
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,6 +20,7 @@ use portolan_topology::topology::Topology;
 use tokio::time::Instant;
 
 use super::feed::{Caller, Input};
+use super::progress::Progress;
 use super::traffic::{self, Counter, Traffic};
 use super::window::{WINDOW, Window};
 use crate::resources::name::ResourceName;
@@ -163,16 +163,12 @@ impl LoadSnapshot {
     /// The load by destination cluster, summed over all services and sources.
     #[must_use]
     pub fn by_cluster(&self) -> BTreeMap<ClusterName, Load> {
-        by_cluster(self.loads.iter())
+        let mut clusters: BTreeMap<_, Load> = BTreeMap::new();
+        for (key, load) in &self.loads {
+            clusters.entry(key.upstream.cluster.clone()).or_default().add_requests(load);
+        }
+        clusters
     }
-}
-
-fn by_cluster<'a>(loads: impl Iterator<Item = (&'a LoadKey, impl Borrow<Load>)>) -> BTreeMap<ClusterName, Load> {
-    let mut clusters: BTreeMap<_, Load> = BTreeMap::new();
-    for (key, load) in loads {
-        clusters.entry(&key.upstream.cluster).or_default().add_requests(load.borrow());
-    }
-    clusters.into_iter().map(|(cluster, sum)| (cluster.clone(), sum)).collect()
 }
 
 /// The recent load reports of all clients of one replica.
@@ -194,6 +190,17 @@ pub(super) struct State {
     /// The limits on series do not apply to this, so that a full store does not stop path health.
     pub(super) input: Input,
     traffic: Traffic,
+    progress: Progress,
+    /// The second in which expired series were last removed.
+    expired: u64,
+}
+
+impl State {
+    fn expire(&mut self, now: u64) {
+        self.series.retain(|_, series| !series.is_silent(now));
+        self.traffic.expire(now);
+        self.expired = now;
+    }
 }
 
 #[derive(Debug)]
@@ -263,11 +270,14 @@ impl LoadStore {
         snapshot
     }
 
-    /// [`LoadSnapshot::by_cluster`] without copying every series.
-    pub(super) fn by_cluster(&self) -> BTreeMap<ClusterName, Load> {
-        let (state, now) = self.current();
-        let localities = state.series.iter().filter(|((key, _), _)| key.endpoint.is_none());
-        by_cluster(localities.map(|((key, _), series)| (key, series.requests(now))))
+    /// The clusters whose calls keep starting while none finishes. Also removes expired series, if nothing has for a window.
+    pub(super) fn hanging(&self) -> BTreeSet<ClusterName> {
+        let mut state = self.state.lock();
+        let now = self.now();
+        if now >= state.expired + WINDOW.as_secs() {
+            state.expire(now);
+        }
+        state.progress.hanging(now)
     }
 
     /// Passes the load of each locality to `visit`, with the service that was dialed if a route led there. Reports wait meanwhile.
@@ -289,8 +299,7 @@ impl LoadStore {
     fn current(&self) -> (MutexGuard<'_, State>, u64) {
         let mut state = self.state.lock();
         let now = self.now();
-        state.series.retain(|_, series| !series.is_silent(now));
-        state.traffic.expire(now);
+        state.expire(now);
         (state, now)
     }
 
@@ -402,7 +411,7 @@ impl Reporter {
         let (store, now) = (&self.store, self.store.now());
         for (key, open) in std::mem::take(&mut self.in_progress) {
             if let Some(series) = state.series.get_mut(&key) {
-                series.set_open(series.in_progress.saturating_sub(open));
+                series.set_open(series.in_progress.saturating_sub(open), &key.0, &mut state.progress);
             }
         }
         for (key, report, interval) in reports {
@@ -431,11 +440,12 @@ impl Reporter {
                 }
             };
             store.reports.fetch_add(1, Ordering::Relaxed);
+            state.progress.add(&key.0, &report, now);
             if report.in_progress > 0 {
+                series.set_open(series.in_progress.saturating_add(report.in_progress), &key.0, &mut state.progress);
                 // Several xDS clusters can map to one service, such as two of its ports.
                 let own = self.in_progress.entry(key).or_default();
                 *own = own.saturating_add(report.in_progress);
-                series.set_open(series.in_progress.saturating_add(report.in_progress));
             }
             if series.add(now, report, interval, self) > 0 {
                 store.drop_one();
@@ -462,7 +472,8 @@ impl Series {
         Self { since: now, counts, metrics, in_progress: 0, counter, last: now, until, _begun: begun, _charge: charge }
     }
 
-    fn set_open(&mut self, calls: u64) {
+    fn set_open(&mut self, calls: u64, key: &LoadKey, progress: &mut Progress) {
+        progress.replace_open(key, self.in_progress, calls);
         self.counter.iter().for_each(|counter| counter.replace_open(self.in_progress, calls));
         self.in_progress = calls;
     }
@@ -769,7 +780,6 @@ mod tests {
         assert_eq!(snapshot.demand().into_values().collect::<Vec<_>>(), [10.0]);
         assert_eq!(snapshot.endpoints[&of_endpoint(2)].failed, 5);
         assert_eq!((snapshot.loads.len(), snapshot.endpoints.len()), (1, 2));
-        assert_eq!(store.by_cluster(), snapshot.by_cluster());
     }
 
     #[tokio::test(start_paused = true)]

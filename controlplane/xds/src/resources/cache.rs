@@ -7,10 +7,10 @@
 mod pods;
 #[doc(hidden)]
 pub mod unserved;
+mod watchers;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::future::poll_fn;
-use std::ops::Bound;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::task::Poll;
@@ -21,26 +21,23 @@ use parking_lot::Mutex;
 use portolan_core::catalog::call::{self, Leg, Part, RouteTable};
 use portolan_core::catalog::details::Details;
 use portolan_core::catalog::model::{Answers, Served};
-use portolan_core::catalog::served::{Catalog, Query};
+use portolan_core::catalog::served::Catalog;
 use portolan_core::catalog::timings::Timings;
 use portolan_core::gateway::plan::{Backend, ServiceRoute, ServiceRoutes};
 use portolan_core::tasks::Tasks;
+use portolan_topology::flat_map::FlatMap;
 use portolan_topology::names::{ClusterName, Locality, ServiceId};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
+use self::watchers::Watchers;
 use super::backends::Backends;
 use super::build::{Routes, build_target, is_unchanged};
 use super::class::ClientClass;
 use super::name::ResourceNameError;
 use super::target::Target;
 use super::{Encoded, Kind, Lookup};
-
-/// How many watchers are notified before yielding to the tasks they woke. Small enough that neither the next change nor
-/// the last watcher waits for thousands of tasks, and that responses are sent while still in the CPU cache. Large
-/// enough for a connection's streams to batch their writes.
-const PORTION: usize = 64;
 
 /// Receives resource changes. It is called from the task that made the change, so it must not block.
 pub trait Watcher: Send + Sync + 'static {
@@ -74,7 +71,7 @@ pub struct ResourceCache {
 
 struct Shared {
     catalog: Arc<dyn Catalog>,
-    topics: Mutex<HashMap<Leg, Arc<Topic>>>,
+    topics: Mutex<HashMap<Arc<Leg>, Arc<Topic>>>,
     suspects: unserved::Suspects,
     routes: Mutex<RoutesKnown>,
     diverted: watch::Sender<BTreeSet<ServiceId>>,
@@ -111,7 +108,7 @@ impl RoutesKnown {
 }
 
 struct Topic {
-    leg: Leg,
+    leg: Arc<Leg>,
     cache: Weak<Shared>,
     /// The routes, the backends or the hostnames of its service may have changed.
     rerouted: Arc<Notify>,
@@ -122,7 +119,7 @@ struct Topic {
 struct State {
     /// `None` until the first watcher queries the catalog.
     source: Option<Source>,
-    resources: HashMap<Key, Box<Resource>>,
+    resources: FlatMap<Key, Resource>,
     /// When the cause of the latest result reached the catalog. `None` for the first result.
     origin: Option<Instant>,
     /// Whether the topic lost its last watcher and was removed from the cache.
@@ -147,7 +144,7 @@ struct Latest {
     common: Mutex<Option<(Arc<str>, Lookup)>>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Key {
     kind: Kind,
     name: Arc<str>,
@@ -176,20 +173,7 @@ pub(crate) struct Dialer<'a> {
 struct Resource {
     parsed: Target,
     current: Lookup,
-    /// Incremented each time `current` changes.
-    revision: u64,
-    /// In subscription order, which tends to keep the streams of one connection adjacent.
-    watchers: BTreeMap<u64, Listening>,
-    /// The next watcher to notify. The round-robin order is kept even if the resource changes mid-round.
-    next: u64,
-    /// Whether some watchers may not have received the current revision.
-    notifying: bool,
-}
-
-struct Listening {
-    watcher: Arc<dyn Watcher>,
-    /// The last revision that the watcher received.
-    notified_revision: u64,
+    watchers: Watchers,
 }
 
 /// A request for a resource.
@@ -355,23 +339,14 @@ impl ResourceCache {
             }
             let source = state.source.get_or_insert_with(|| topic.ask(&self.shared));
             let latest = source.latest.clone();
-            let resource = state.resources.entry(key.clone()).or_insert_with(|| {
+            let resource = state.resources.get_or_insert_with(&key, || {
                 let current = self.shared.build(&key, &parsed, &latest);
-                Box::new(Resource {
-                    parsed,
-                    current,
-                    revision: 0,
-                    watchers: BTreeMap::new(),
-                    next: 0,
-                    notifying: false,
-                })
+                Resource { parsed, current, watchers: Watchers::default() }
             });
             let lookup = resource.current.clone();
             let number = self.shared.watches.fetch_add(1, Ordering::Relaxed);
             let first = resource.watchers.is_empty();
-            resource
-                .watchers
-                .insert(number, Listening { watcher: watcher.clone(), notified_revision: resource.revision });
+            resource.watchers.add(number, watcher.clone());
             drop(state);
             return (lookup, Some(Watch { topic, key, number, first }));
         }
@@ -403,9 +378,10 @@ impl Shared {
         if let Some(topic) = topics.get(leg) {
             return topic.clone();
         }
+        let leg = Arc::new(leg.clone());
         let topic =
             Topic { leg: leg.clone(), cache: Arc::downgrade(self), rerouted: Arc::default(), state: Mutex::default() };
-        topics.entry(leg.clone()).or_insert(Arc::new(topic)).clone()
+        topics.entry(leg).or_insert(Arc::new(topic)).clone()
     }
 
     /// Replaces the routes and wakes the topics whose routes changed.
@@ -423,7 +399,8 @@ impl Shared {
     /// Wakes the topics whose hostnames may have changed.
     fn replace_details(&self, now: &Arc<Details>) {
         let before = std::mem::replace(&mut *self.details.lock(), now.clone());
-        for (Leg { query: Query { service, .. }, .. }, topic) in &*self.topics.lock() {
+        for topic in self.topics.lock().values() {
+            let service = &topic.leg.query.service;
             if before.synced != now.synced || before.services.get(service) != now.services.get(service) {
                 topic.rerouted.notify_one();
             }
@@ -520,8 +497,7 @@ impl Topic {
             // Most changes leave most resources unchanged. Their watchers then keep sharing the old bytes.
             if current != resource.current {
                 resource.current = current;
-                resource.revision += 1;
-                resource.notifying = true;
+                resource.watchers.resource_changed();
             }
         }
     }
@@ -534,10 +510,14 @@ impl Topic {
         loop {
             let (news, more, origin) = {
                 let mut state = self.state.lock();
-                let notifying = state.resources.iter_mut().filter(|(_, resource)| resource.notifying);
-                let batches =
-                    notifying.map(|(key, resource)| (key.clone(), resource.current.clone(), resource.portion()));
-                (batches.collect::<Vec<_>>(), state.resources.values().any(|resource| resource.notifying), state.origin)
+                let notifying = state.resources.iter_mut().filter(|(_, resource)| resource.watchers.notifying);
+                let batches = notifying
+                    .map(|(key, resource)| (key.clone(), resource.current.clone(), resource.watchers.portion()));
+                (
+                    batches.collect::<Vec<_>>(),
+                    state.resources.values().any(|resource| resource.watchers.notifying),
+                    state.origin,
+                )
             };
             // Notify outside the topic's lock. The same task handles the next change, so order is preserved.
             for (key, current, portion) in &news {
@@ -555,25 +535,6 @@ impl Topic {
                 return more;
             }
         }
-    }
-}
-
-impl Resource {
-    /// Takes the next batch of watchers that have not received the current revision.
-    fn portion(&mut self) -> Vec<Arc<dyn Watcher>> {
-        let mut portion = Vec::new();
-        let next = self.next;
-        for range in [(Bound::Included(next), Bound::Unbounded), (Bound::Unbounded, Bound::Excluded(next))] {
-            let behind =
-                self.watchers.range_mut(range).filter(|(_, listening)| listening.notified_revision != self.revision);
-            for (number, listening) in behind.take(PORTION - portion.len()) {
-                listening.notified_revision = self.revision;
-                self.next = number + 1;
-                portion.push(listening.watcher.clone());
-            }
-        }
-        self.notifying = portion.len() == PORTION;
-        portion
     }
 }
 
@@ -613,7 +574,7 @@ impl Drop for Watch {
         let is_empty = {
             let mut state = self.topic.state.lock();
             if let Some(resource) = state.resources.get_mut(&self.key) {
-                resource.watchers.remove(&self.number);
+                resource.watchers.remove(self.number);
                 if resource.watchers.is_empty() {
                     state.resources.remove(&self.key);
                 }
@@ -629,6 +590,8 @@ impl Drop for Watch {
             state.source = None;
             cache.suspects.remove(&self.topic.leg);
             topics.remove(&self.topic.leg);
+            let room = 4 * topics.len();
+            topics.shrink_to(room);
         }
     }
 }

@@ -111,13 +111,13 @@ pub(super) fn only_host(served: &Served, host: &str, details: &Details) -> Serve
     let found = listed.filter(|(_, it)| addresses.contains(&it.address.ip())).min_by_key(|(_, it)| it.health);
     let mut narrowed = ServedService::clone(service);
     narrowed.plan.priorities.clear();
-    narrowed.endpoints.clear();
+    narrowed.endpoints = Arc::default();
     if let Some((planned, endpoint)) = found {
         // No other endpoint can take its calls, so a drain of its locality does not apply.
         let weight = std::num::NonZeroU32::MIN;
         narrowed.plan.priorities =
             vec![vec![PlannedLocality { share: 1.0, weight, unhealthy: false, ..planned.clone() }]];
-        narrowed.endpoints.insert(planned.locality.clone(), Arc::new(vec![endpoint.clone()]));
+        narrowed.endpoints = Arc::new([(planned.locality.clone(), Arc::new(vec![endpoint.clone()]))].into());
     }
     Served::Present(Arc::new(narrowed))
 }
@@ -164,7 +164,8 @@ mod tests {
         use portolan_topology::service::Health;
 
         let Served::Present(mut service) = served(&["10.0.0.1:80", "[fd00::1]:80"]).to_model() else { panic!() };
-        Arc::make_mut(Arc::make_mut(&mut service).endpoints.values_mut().next().unwrap())[0].health = Health::NotReady;
+        let lists = Arc::make_mut(&mut Arc::make_mut(&mut service).endpoints);
+        Arc::make_mut(lists.values_mut().next().unwrap())[0].health = Health::NotReady;
         let hosts = ["10.0.0.1", "fd00::1"].map(|address| ("a-0".into(), address.parse().unwrap())).into();
         let own = Arc::new(ServiceDetails { hosts, ..ServiceDetails::default() });
         let details = Details { synced: true, services: [(service.plan.service.clone(), own)].into() };

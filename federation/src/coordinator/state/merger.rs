@@ -11,7 +11,7 @@ use portolan_topology::view::Liveness;
 use tokio::time::Instant;
 
 use crate::exchange::Snapshot;
-use crate::gossip::key::{Key, Names};
+use crate::gossip::key::Key;
 use crate::gossip::state::{GossipState, GossipStates, Incoming};
 use crate::model::{Part, Remote};
 use crate::proto::value::Body;
@@ -40,7 +40,6 @@ pub(crate) struct Merged {
 #[derive(Default)]
 pub(crate) struct Merger {
     gossip: GossipStates,
-    names: Names,
     /// Since when a cluster's gossiped state has not matched its inventory.
     mismatched: BTreeMap<ClusterName, Instant>,
     /// Clusters whose snapshot is out of date.
@@ -63,8 +62,7 @@ impl Merger {
     }
 
     /// Merges a value. Returns `None` if it changed nothing.
-    pub(crate) fn apply(&mut self, cluster: &ClusterName, mut incoming: Incoming) -> Option<Merged> {
-        incoming.key = self.names.share(incoming.key);
+    pub(crate) fn apply(&mut self, cluster: &ClusterName, incoming: Incoming) -> Option<Merged> {
         let gossip = self.gossip.entry(cluster.clone()).or_default();
         let (key, raw) = (incoming.key.clone(), incoming.raw.clone());
         let (before, mut keys) = ((gossip.publisher(), gossip.complete()), Vec::new());
@@ -160,10 +158,11 @@ impl Merger {
                 continue;
             };
             let entries = keys.iter().filter_map(|record| {
-                let Key::Record(topic, key) = record else { return None };
+                let Key::Record(name) = record else { return None };
+                let (topic, key) = &**name;
                 let payload = if let Some(Body::Record(payload)) = gossip.get(record) { Some(payload) } else { None };
                 let differs = topics.get(topic, key) != payload.as_ref();
-                differs.then(|| proto::TopicEntry { topic: topic.to_string(), key: key.to_string(), payload })
+                differs.then(|| proto::TopicEntry { topic: topic.clone(), key: key.clone(), payload })
             });
             let entries: Vec<_> = entries.collect();
             differs |= !entries.is_empty();

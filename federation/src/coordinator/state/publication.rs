@@ -7,7 +7,7 @@ use portolan_topology::names::ServiceId;
 use portolan_topology::service::LocalServices;
 use tokio::time::Instant;
 
-use crate::exchange::Topics;
+use crate::exchange::OwnEntries;
 use crate::gossip::publish::{Outgoing, Published, Publisher, State};
 use crate::model::{Demand, Local};
 use crate::nodes::ClientTotals;
@@ -60,10 +60,10 @@ impl Publication {
     }
 
     /// Sets the build and the records for the next [`Publication::publish`].
-    pub(crate) fn advertise(&mut self, build: proto::Build, records: Topics) {
+    pub(crate) fn advertise(&mut self, build: proto::Build, records: impl FnOnce() -> OwnEntries) {
         if let Some(publisher) = &mut self.publisher {
             publisher.advertise(build);
-            publisher.set_records(records);
+            publisher.records.get_or_insert_with(records);
         }
     }
 

@@ -23,7 +23,7 @@ type Unsaved = Option<BTreeMap<Key, Bytes>>;
 /// The inventory is a hash over the other values, so it changes with demand.
 fn is_only_demand(unsaved: &Unsaved) -> bool {
     let is_demand = |key: &Key| match key {
-        Key::Record(topic, _) => &**topic == crate::exchange::TRAFFIC,
+        Key::Record(record) => record.0 == crate::exchange::TRAFFIC,
         _ => matches!(key, Key::Demand(..) | Key::Inventory),
     };
     unsaved.as_ref().is_some_and(|new| new.keys().all(is_demand))

@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use prost::Message;
 
 use super::*;
-use crate::exchange::Topics;
+use crate::exchange::Exchange;
 use crate::gossip::publish::{Outgoing, Publisher};
 use crate::model::Local;
 
@@ -53,9 +53,9 @@ fn published(history: &[Vec<Vec<Option<u8>>>]) -> Vec<Incoming> {
 /// Publishes [`local`], and a record for each of its services.
 fn publish(publisher: &mut Publisher, counts: &[Option<u8>]) -> Vec<Outgoing> {
     let entries = counts.iter().enumerate().filter_map(|(n, count)| Some((format!("s{n}"), vec![(*count)?].into())));
-    let mut records = Topics::default();
-    records.set("topic", entries.collect());
-    publisher.set_records(records);
+    let exchange = Exchange::new("node".parse().unwrap());
+    exchange.gossip("topic", entries.collect());
+    publisher.records = Some(exchange.own_records());
     publisher.update(&local(counts))
 }
 

@@ -3,7 +3,7 @@
 mod splits;
 mod unreachable;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -20,6 +20,7 @@ use super::recovery::{Avoided, Recovery};
 use super::split::{PathMap, Split};
 use super::stored::{Stored, is_default, pairs};
 use crate::feedback::{Limit, Mode, Modes};
+use crate::flat_map::FlatMap;
 use crate::names::Locality;
 use crate::plan::{PlannedLocality, Reason, Tier};
 
@@ -56,7 +57,7 @@ pub(super) struct Scope<'a> {
     pub(super) source: &'a Source<'a>,
     /// The baselines of all of the service's paths.
     pub(super) service: Counts,
-    pub(super) capacities: &'a BTreeMap<Locality, Capacity>,
+    pub(super) capacities: &'a FlatMap<Locality, Capacity>,
     /// The destinations that some source of this cluster avoids.
     pub(super) avoided: &'a BTreeSet<Locality>,
     pub(super) now: Duration,
@@ -154,6 +155,11 @@ impl Paths {
         !self.silent && self.split.is_none() && self.paths.values().all(|path| path.is_quiet(until))
     }
 
+    /// Whether it holds nothing but the served shares.
+    pub(super) fn is_blank(&self) -> bool {
+        !self.has_trouble() && self.paths.values().all(|path| path.is_blank() && path.pending.is_empty())
+    }
+
     /// Ends what needs calls, while the source has no subscribers.
     pub(super) fn pause(&mut self) {
         self.split = None;
@@ -179,9 +185,7 @@ impl Paths {
 
     fn add<'a>(&mut self, destinations: impl Iterator<Item = &'a PlannedLocality>) {
         for PlannedLocality { locality, .. } in destinations {
-            if !self.paths.contains_key(locality) {
-                self.paths.insert(locality.clone(), Box::default());
-            }
+            self.paths.get_or_insert_with(locality, Box::default);
         }
     }
 
@@ -252,7 +256,7 @@ impl Paths {
         let follows = |it: &&Sample| it.kind != ClientKind::Portolan && scope.context.modes.degraded == Mode::Enforce;
         let reports = self.paths.values().flat_map(|path| &path.pending);
         let issued: f64 = reports.filter(follows).map(|sample| sample.issued as f64).sum();
-        for (to, path) in &mut self.paths {
+        for (to, path) in self.paths.iter_mut() {
             path.miss_calls(issued, now);
             if path.absorb(usual_latency, self.split.is_some(), now) && scope.context.modes.degraded != Mode::Off {
                 path.examine(scope.prior(to), now);

@@ -247,7 +247,7 @@ impl Paths {
                 None => Some(share_before * order.kept.max(least)),
             };
             let (state, evidence, cap) = (order.state, order.evidence, cap.filter(|_| mode == Mode::Enforce));
-            path.covered = Some(Covered { state, evidence, since, share_before, cap, order: order.since });
+            path.covered = Some(Box::new(Covered { state, evidence, since, share_before, cap, order: order.since }));
         }
     }
 }

@@ -15,7 +15,7 @@ impl Paths {
         // One cut often takes several localities. Checking the standbys saves trying them in turn.
         let outage = self.paths.values().any(|path| unreachable(path) && path.reach.failing_for(now).is_some());
         let mut found = false;
-        for (to, path) in &mut self.paths {
+        for (to, path) in self.paths.iter_mut() {
             let probe = scope.context.destinations.get(to).and_then(|destination| destination.probe);
             probe.iter().for_each(|probe| path.reach.observe_probe(probe));
             if newly_silent {

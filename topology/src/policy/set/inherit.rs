@@ -57,7 +57,7 @@ mod tests {
             let text = format!("{{apiVersion: portolan.dev/v1alpha1, {object}}}");
             let (object, at) = (parse("test", &text, None).unwrap().remove(0), Timestamp::UNIX_EPOCH);
             let stored = StoredPolicy { object, owner: Owner::Admin, created: 1, revision: 1, by: String::new(), at };
-            set.objects.insert(stored.object.key(), stored);
+            set.objects.insert(stored.object.key(), stored.into());
         }
         let [backend, dialed] = ["next.shop", "cart.shop"].map(|name| name.parse().unwrap());
         set.inherited((&backend, None), (&dialed, None), Timestamp::UNIX_EPOCH)

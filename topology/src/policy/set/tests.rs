@@ -10,7 +10,8 @@ fn set(text: &str) -> PolicySet {
         let at = Timestamp::UNIX_EPOCH;
         (
             object.key(),
-            StoredPolicy { object, owner: Default::default(), created: revision, revision, by: "test".to_owned(), at },
+            StoredPolicy { object, owner: Default::default(), created: revision, revision, by: "test".to_owned(), at }
+                .into(),
         )
     });
     PolicySet { revision: 9, objects: stored.collect() }

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::num::NonZeroU32;
+use std::sync::Arc;
 
 use portolan_topology::names::{ClusterName, Locality};
 use portolan_topology::plan::{Plan, PlannedLocality, Reason};
@@ -22,7 +23,13 @@ pub(super) fn serve(stable: &ServedService, own: &ServedService) -> ServedServic
         Some((locality.clone(), owner.endpoints.get(locality)?.clone()))
     });
     let warming = stable.warming.clone().into_iter().chain(own.warming.clone()).collect();
-    ServedService { port: own.port, endpoints: endpoints.collect(), plan, policy: own.policy.clone(), warming }
+    ServedService {
+        port: own.port,
+        endpoints: Arc::new(endpoints.collect()),
+        plan,
+        policy: own.policy.clone(),
+        warming,
+    }
 }
 
 /// Gives each cluster the share that it has in the `stable` plan. Also returns the localities in which the stable backend

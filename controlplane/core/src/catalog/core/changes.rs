@@ -15,7 +15,7 @@ use crate::catalog::findings::{Controls, Findings};
 use crate::catalog::inputs::{Inputs, RemoteChange};
 use crate::catalog::planner::Planner;
 use crate::catalog::resolve::lacks_policy;
-use crate::catalog::{policies, schedule};
+use crate::catalog::schedule;
 use crate::networks::Networks;
 
 impl Core {
@@ -51,9 +51,8 @@ impl Core {
         if self.inputs().policy.as_ref().map(Arc::as_ptr) != policy.as_ref().map(Arc::as_ptr) {
             self.follow_schedule(now);
             self.period = schedule::period(policy.as_deref(), self.planner.wall_at(now));
-            if let Some((before, policy)) = self.planner.replace_policy(policy.clone()).zip(policy) {
-                self.queue_all(policies::concerned(&before, &policy), now);
-            }
+            let changed = self.planner.replace_policy(policy);
+            self.queue_all(|service| changed.concerns(service), now);
         }
         let inputs = &mut self.planner.inputs;
         (inputs.topology, inputs.demand, inputs.gateways) = (topology, demand, gateways);

@@ -14,6 +14,7 @@ use crate::catalog::assemble::Assembled;
 use crate::catalog::model::ServedService;
 use crate::catalog::planner::Prepared;
 use crate::catalog::plans::Planned;
+use crate::catalog::ramp::Ramp;
 use crate::catalog::resolve::{FIRST_ANSWER, SETTLE, all_reported};
 use crate::catalog::served::NameScope;
 use crate::catalog::standby_set::{self, StandbySet};
@@ -25,14 +26,14 @@ const UNWATCHED: Duration = Duration::from_secs(600);
 /// A plan's saved ramp state, and when it last had a subscriber.
 #[derive(Debug, Clone, PartialEq)]
 pub(in crate::catalog) struct Remembered {
-    pub(in crate::catalog) paced: Arc<Paced>,
+    pub(in crate::catalog) paced: Ramp,
     pub(in crate::catalog) used: Duration,
 }
 
 impl Remembered {
     /// The ramp state to resume from when the plan gets a subscriber again.
     fn resumed(&self, now: Duration) -> Paced {
-        let paced = Paced::clone(&self.paced);
+        let paced = self.paced.paced();
         if now.saturating_sub(self.used) < UNWATCHED { paced } else { paced.after_restart(now) }
     }
 }
@@ -59,17 +60,16 @@ impl Core {
         mut standby_set: StandbySet,
         awaits_share: bool,
         now: Duration,
-    ) -> Planned {
+    ) -> Planned<Paced> {
         let Prepared { assembled, policy, feedback, duplicates, changes_in, .. } = prepared;
         let target = reconcile::digest(wanted, &standby_set);
         // No client has seen a plan that was withheld, so nothing ramps from it.
         let before = self.plans.get(key).filter(|planned| !planned.unanswered);
-        let resumed = match before {
-            Some(_) => None,
+        let previous = match before {
+            Some(planned) => Some(planned.paced.paced()),
             None => self.remembered.get(key).map(|remembered| remembered.resumed(now)),
         };
-        let previous = before.map(|planned| &*planned.paced).or(resumed.as_ref());
-        let (paced, due_in) = pace_with(previous, wanted, &assembled.view, policy, feedback, now);
+        let (paced, due_in) = pace_with(previous.as_ref(), wanted, &assembled.view, policy, feedback, now);
         let in_use = paced.plan.priorities.iter().flatten().filter(|entry| entry.share > 0.0);
         standby_set.extend(in_use.map(|entry| entry.locality.region.clone()));
         let waiting: BTreeSet<_> =
@@ -106,7 +106,7 @@ impl Core {
             regions: if everywhere { Selection::all() } else { standby_set.into_iter().collect() },
             further_regions,
             target,
-            paced: Arc::new(paced),
+            paced,
             wake,
             served: Arc::new(served),
             duplicates: duplicates.clone(),
@@ -138,7 +138,7 @@ fn serve(
         let same = before.and_then(|before| before.endpoints.get(locality)).filter(|before| ***before == *endpoints);
         Some((locality.clone(), same.cloned().unwrap_or_else(|| Arc::new(endpoints.clone()))))
     });
-    let endpoints = endpoints.collect();
+    let endpoints = Arc::new(endpoints.collect());
     let policy = match before {
         Some(before) if *before.policy == *policy => before.policy.clone(),
         _ => Arc::new(policy.clone()),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use portolan_topology::names::ServiceId;
+use portolan_topology::plan::Paced;
 
 use super::Core;
 use super::keys::{Key, plan_key};
@@ -70,13 +71,18 @@ impl Core {
         for keys in self.groups(queries, now) {
             let mut sibling = keys.first().and_then(|key| self.served_for_port(key));
             for (mut planned, key) in self.plan(&keys, now, Waiting::LeftOut).into_iter().zip(keys) {
-                if let (Some(served), Some(sibling)) = (Arc::get_mut(&mut planned.served), &sibling) {
-                    served.share_with(sibling);
+                if let Some(served) = Arc::get_mut(&mut planned.served) {
+                    sibling.iter().for_each(|sibling| served.share_with(sibling));
+                    // Most services have the same policy.
+                    if served.policy != self.last_policy {
+                        self.last_policy = served.policy.clone();
+                    }
+                    served.policy = self.last_policy.clone();
                 }
                 sibling = Some(planned.served.clone());
                 localities += planned.paced.plan.priorities.iter().map(Vec::len).sum::<usize>();
                 let before = self.plans.get(&key);
-                if before.is_none_or(|before| !before.paced.resumes_like(&planned.paced)) {
+                if before.is_none_or(|before| !before.paced.paced().resumes_like(&planned.paced)) {
                     self.unsaved_plans.insert(key.clone());
                 }
                 if !planned.unanswered {
@@ -90,7 +96,7 @@ impl Core {
                         replanned.push(Replanned { key: key.plan.clone(), before, after, waited });
                     }
                 }
-                self.plans.insert(key, planned, now);
+                self.plans.insert(key, planned.compact(), now);
             }
         }
         self.observers.iter().for_each(|observer| observer.replanned(&replanned));
@@ -104,7 +110,7 @@ impl Core {
     }
 
     /// The plans of `keys`, which differ only in the client's zone.
-    pub(super) fn plan(&self, keys: &[Key], now: Duration, waiting: Waiting) -> Vec<Planned> {
+    pub(super) fn plan(&self, keys: &[Key], now: Duration, waiting: Waiting) -> Vec<Planned<Paced>> {
         let Some(first) = keys.first() else { return Vec::new() };
         let dialed = first.via.as_ref().map(|via| &via.dialed);
         let prepare =

@@ -7,7 +7,7 @@ use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
 use portolan_topology::names::ServiceId;
-use portolan_topology::plan::{Plan, PlannedLocality, Route};
+use portolan_topology::plan::{Paced, Plan, PlannedLocality, Route};
 use portolan_topology::service::LocalServices;
 use xxhash_rust::xxh3::Xxh3Default;
 
@@ -105,12 +105,12 @@ impl Core {
 }
 
 /// How the `held` plan differs from a freshly computed one.
-fn compare(held: &Planned, fresh: &Planned) -> Option<&'static str> {
+fn compare(held: &Planned, fresh: &Planned<Paced>) -> Option<&'static str> {
     // The two may list different standby regions, because the standby set includes the regions in use.
     let mut endpoints = fresh.served.endpoints.iter();
     let mut shares = fresh.paced.plan.priorities.iter().flatten();
     let has_moved = |entry: &PlannedLocality| {
-        let before = held.paced.plan.priorities.iter().flatten().find(|it| it.locality == entry.locality);
+        let before = held.paced.localities().map(|(_, it)| it).find(|it| it.locality == entry.locality);
         (before.map_or(0.0, |before| before.share) - entry.share).abs() > SHARE_TOLERANCE
     };
     if held.served.policy != fresh.served.policy {

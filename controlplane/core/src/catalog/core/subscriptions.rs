@@ -1,10 +1,11 @@
 //! The subscribed queries: adds them, publishes their answers, and removes those without subscribers. Pure.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use portolan_topology::feedback::Modes;
+use portolan_topology::flat_map::FlatMap;
 use portolan_topology::names::{ServiceId, ServicePort};
 use tokio::sync::watch;
 
@@ -45,7 +46,7 @@ impl Core {
             })
         };
         let of = |service| {
-            let mut calls: Vec<_> = self.slots.get(service).into_iter().flat_map(HashMap::keys).collect();
+            let mut calls: Vec<_> = self.slots.get(service).into_iter().flat_map(FlatMap::keys).collect();
             // A locality has one estimator, which takes the last plan. A backend's calls mostly come through its routes.
             calls.sort_by_key(|call| &call.via);
             calls.into_iter().filter_map(subscription).collect()
@@ -100,7 +101,7 @@ impl Core {
 
     /// Whether some client subscribes to the federated name of `service`.
     pub(in crate::catalog) fn is_dialed(&self, service: &ServiceId) -> bool {
-        let mut calls = self.slots.get(service).into_iter().flat_map(HashMap::keys);
+        let mut calls = self.slots.get(service).into_iter().flat_map(FlatMap::keys);
         calls.any(|call| call.via.is_none() && call.pod_cluster.is_none() && call.scope == NameScope::Federation)
     }
 
@@ -138,7 +139,9 @@ impl Core {
     /// Removes queries without subscribers, and plans that no query uses.
     pub(super) fn forget(&mut self, now: Duration) {
         for (service, slots) in &mut self.slots {
-            if slots.extract_if(|_, slot| !slot.is_watched()).count() > 0 {
+            let before = slots.len();
+            slots.retain(|_, slot| slot.is_watched());
+            if slots.len() < before {
                 self.planned.insert(service.clone());
             }
         }
@@ -146,7 +149,7 @@ impl Core {
         self.rotation.retain(|service| self.slots.contains_key(service));
         self.backends.clear();
         let mut used: HashSet<Key> = HashSet::new();
-        for query in self.slots.values().flat_map(HashMap::keys) {
+        for query in self.slots.values().flat_map(FlatMap::keys) {
             if let Some(via) = &query.via {
                 self.backends.entry(via.dialed.service.clone()).or_default().insert(query.service.clone());
             }
@@ -156,9 +159,11 @@ impl Core {
         }
         for (key, planned) in self.plans.take_unused(&used) {
             self.unsaved_plans.insert(key.clone());
-            self.remembered.insert(key, Remembered { paced: planned.paced, used: now });
+            // Unpacked, so that it does not keep the answer and its endpoints.
+            self.remembered.insert(key, Remembered { paced: planned.paced.paced().into(), used: now });
         }
         let expired = self.remembered.extract_if(|_, remembered| now >= remembered.used + REMEMBERED);
         self.unsaved_plans.extend(expired.map(|(key, _)| key));
+        self.remembered.shrink_to(2 * self.remembered.len());
     }
 }

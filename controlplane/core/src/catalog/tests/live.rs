@@ -70,7 +70,7 @@ async fn changes_reach_watchers_and_plans_outlive_the_process() {
     end.cancel();
     running.await.unwrap();
     let remembered = memory::load_plans(disk.as_ref()).unwrap();
-    assert_eq!(remembered.into_values().map(|it| it.paced.plan.clone()).collect::<Vec<_>>(), [plan]);
+    assert_eq!(remembered.into_values().map(|it| it.paced.paced().plan).collect::<Vec<_>>(), [plan]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -59,7 +59,7 @@ fn set_timeout(world: &mut World, of: Option<usize>, seconds: u64) {
     let stored =
         StoredPolicy { object, owner: Default::default(), created: 1, revision: seconds, by: String::new(), at };
     let set: &mut PolicySet = Arc::make_mut(world.inputs.policy.as_mut().unwrap());
-    set.objects.insert(stored.object.key(), stored);
+    set.objects.insert(stored.object.key(), stored.into());
 }
 
 /// The number of replans that `change` causes.

@@ -101,7 +101,7 @@ pub fn set(drains: &[Drain]) -> PolicySet {
     let stored = |drain: &Drain| {
         let object = PolicyObject::Drain(drain.clone());
         let (by, at) = (String::new(), Timestamp::UNIX_EPOCH);
-        (object.key(), StoredPolicy { object, owner: Default::default(), created: 1, revision: 1, by, at })
+        (object.key(), StoredPolicy { object, owner: Default::default(), created: 1, revision: 1, by, at }.into())
     };
     PolicySet { revision: 1, objects: drains.iter().map(stored).collect() }
 }

@@ -313,7 +313,7 @@ mod tests {
         };
         let history = [change(1, 0, &before), change(2, 50, &after)];
         let stored = set(std::slice::from_ref(&after)).objects.into_values().next().unwrap();
-        drains_since(&after, &StoredPolicy { revision: 2, at: at(50), ..stored }, &history)
+        drains_since(&after, &StoredPolicy { revision: 2, at: at(50), ..(*stored).clone() }, &history)
     }
 
     #[test]

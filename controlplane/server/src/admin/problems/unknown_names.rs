@@ -95,7 +95,7 @@ mod tests {
     fn messages(objects: Vec<PolicyObject>, overrides: &[LocalOverride]) -> Vec<String> {
         let stored = |object: PolicyObject| {
             let (by, at) = (String::new(), Timestamp::UNIX_EPOCH);
-            (object.key(), StoredPolicy { object, owner: Default::default(), created: 1, revision: 1, by, at })
+            (object.key(), StoredPolicy { object, owner: Default::default(), created: 1, revision: 1, by, at }.into())
         };
         let policy = Some(Arc::new(PolicySet { revision: 1, objects: objects.into_iter().map(stored).collect() }));
         let problems = find(&Inputs { policy, ..inputs(&[], &[]) }, overrides, "2030-01-01T00:00:00Z".parse().unwrap());

@@ -79,13 +79,13 @@ impl ResourceCache {
                 // The plan for a Pod in a named cluster does not show whether other clusters have ready ones.
                 let own = own.filter(|cause| leg.pod_cluster.is_none() || *cause == Cause::Absent);
                 let causes = match key.kind {
-                    _ if !resource.watchers.values().any(|it| it.watcher.is_client()) => continue,
+                    _ if !resource.watchers.any(|it| it.is_client()) => continue,
                     Kind::Rds if resource.parsed.host.is_none() => {
                         of_routes(query, &source.latest, key.static_clusters)
                     }
                     Kind::Rds => Vec::from_iter(own),
                     Kind::Lds => Vec::from_iter(own.filter(|cause| *cause == Cause::Absent)),
-                    Kind::Eds if resource.watchers.values().any(|it| it.watcher.calls(&backend)) => Vec::from_iter(own),
+                    Kind::Eds if resource.watchers.any(|it| it.calls(&backend)) => Vec::from_iter(own),
                     Kind::Eds | Kind::Cds | Kind::Sds => continue,
                 };
                 let unserved = |cause| Unserved { name: name.clone(), cluster: query.client.cluster.clone(), cause };
