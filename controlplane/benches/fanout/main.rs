@@ -15,6 +15,8 @@ mod bare;
 mod client;
 mod frames;
 mod http2;
+#[path = "../common/programs.rs"]
+mod programs;
 mod reports;
 mod server;
 mod start;
@@ -26,6 +28,8 @@ use std::process::{Command, ExitCode};
 use clap::{Parser, ValueEnum};
 use serde_json::{Map, Value, json};
 
+use self::programs::Programs;
+use self::targets::RELEASED;
 use crate::streams::Speaks;
 
 const STREAMS: usize = 5_000;
@@ -39,6 +43,8 @@ const STREAMS: usize = 5_000;
 struct Arguments {
     /// What to measure; everything if nothing is named
     cases: Vec<Case>,
+    #[command(flatten)]
+    programs: Programs,
     /// The bare server's own process: started by `bare`
     #[arg(long, hide = true)]
     serve_bare: bool,
@@ -78,7 +84,7 @@ fn main() -> ExitCode {
         arguments.cases.push(Case::Bare);
     }
     pin_to(1);
-    let mut results = Map::new();
+    let (mut results, programs) = (Map::new(), &arguments.programs);
     let mut encodes = None;
     for case in arguments.cases {
         let (name, per_connection, speaks) = match case {
@@ -88,22 +94,27 @@ fn main() -> ExitCode {
             Case::Bare => {
                 for (name, per_connection) in [("bare_shared", 100), ("bare_single", 1)] {
                     let case = streams::Case { name, streams: STREAMS, per_connection, speaks: Speaks::Bare };
-                    results.insert(name.to_owned(), streams::run(&case).to_json());
+                    results.insert(name.to_owned(), streams::run(&programs.portolan, &case).to_json());
                 }
                 continue;
             }
             Case::Reports => {
-                results.insert("reports_cpu_percent".to_owned(), json!(reports::run(STREAMS)));
+                for (prefix, program) in [(RELEASED, programs.released()), ("", &programs.portolan)] {
+                    results.insert(format!("{prefix}reports_cpu_percent"), json!(reports::run(program, STREAMS)));
+                }
                 continue;
             }
             Case::Start => {
-                let started = start::run();
-                results.insert("endpoint_bytes".to_owned(), json!(started.endpoint_bytes));
-                results.insert("start_10k_ms".to_owned(), json!(started.start_ms));
+                for (prefix, program) in [(RELEASED, programs.released()), ("", &programs.portolan)] {
+                    let started = start::run(program);
+                    results.insert(format!("{prefix}endpoint_bytes"), json!(started.endpoint_bytes));
+                    results.insert(format!("{prefix}start_10k_ms"), json!(started.start_ms));
+                }
                 continue;
             }
         };
-        let measured = streams::run(&streams::Case { name, streams: STREAMS, per_connection, speaks });
+        let measured =
+            streams::run(&programs.portolan, &streams::Case { name, streams: STREAMS, per_connection, speaks });
         results.insert(name.to_owned(), measured.to_json());
         encodes = encodes.max(Some(measured.encodes));
     }

@@ -1,6 +1,7 @@
 //! What it costs to take load reports: every client has its own connection with mutual TLS, subscribes to five services, and
 //! reports on all five each second.
 
+use std::path::Path;
 use std::time::Duration;
 
 use envoy_types::pb::envoy::config::core::v3::{Locality, Node};
@@ -27,16 +28,16 @@ const WARM_UP: Duration = Duration::from_secs(15);
 const MEASURED: Duration = Duration::from_secs(30);
 
 /// The server's CPU time, in percent of one core.
-pub(crate) fn run(clients: usize) -> f64 {
+pub(crate) fn run(program: &Path, clients: usize) -> f64 {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let percent = runtime.block_on(measure(clients));
+    let percent = runtime.block_on(measure(program, clients));
     runtime.shutdown_background();
     percent
 }
 
-async fn measure(clients: usize) -> f64 {
+async fn measure(program: &Path, clients: usize) -> f64 {
     progress(&format!("reports: {clients} clients, {PER_CLIENT} services each"));
-    let workdir = Workdir::new();
+    let workdir = Workdir::new(program);
     for service in 0..SERVICES {
         std::fs::write(workdir.manifests().join(format!("s{service}.yaml")), start::manifest(service)).unwrap();
     }

@@ -16,11 +16,12 @@ const CORE: &str = "0";
 
 /// A folder with a control plane's input files.
 pub(crate) struct Workdir {
+    program: PathBuf,
     folder: TempDir,
 }
 
 impl Workdir {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(program: &Path) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let port = free_port();
         let text = format!(
@@ -36,7 +37,7 @@ spec:
         std::fs::create_dir(folder.path().join("manifests")).unwrap();
         let (topology, _) = Topology::parse("topology.yaml", &text).unwrap();
         certs::dev(&folder.path().join("certs"), &topology, &[], jiff::Timestamp::now()).unwrap();
-        Self { folder }
+        Self { program: program.to_owned(), folder }
     }
 
     pub(crate) fn manifests(&self) -> PathBuf {
@@ -51,7 +52,7 @@ spec:
     pub(crate) fn start(&self) -> Server {
         let at = |name: &str| self.folder.path().join(name);
         let files = certs::files_of(&at("certs"), &CLUSTER.parse().unwrap());
-        let mut command = on_core(Path::new(env!("CARGO_BIN_EXE_portolan")));
+        let mut command = on_core(&self.program);
         command.args(["serve", "--cluster", CLUSTER]);
         command.arg("--topology").arg(at("topology.yaml")).arg("--data-dir").arg(at("data"));
         command.arg("--source").arg(format!("files:{}", self.manifests().display()));

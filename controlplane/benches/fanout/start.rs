@@ -1,6 +1,7 @@
 //! Startup time and memory of a control plane with 10,000 endpoints in 1,000 services.
 
 use std::fmt::Write;
+use std::path::Path;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -20,13 +21,13 @@ pub(crate) struct Started {
     pub(crate) endpoint_bytes: u64,
 }
 
-pub(crate) fn run() -> Started {
+pub(crate) fn run(program: &Path) -> Started {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         progress("start: without a service, and with 1,000");
-        let empty = Workdir::new();
+        let empty = Workdir::new(program);
         let (_, nothing) = start(&empty).await;
-        let full = Workdir::new();
+        let full = Workdir::new(program);
         for service in 0..SERVICES {
             std::fs::write(full.manifests().join(format!("s{service}.yaml")), manifest(service)).unwrap();
         }

@@ -102,17 +102,17 @@ fn publish(folder: &Path, change: usize) {
     std::fs::rename(file.with_extension("new"), file).unwrap();
 }
 
-pub(crate) fn run(case: &Case) -> Measured {
+pub(crate) fn run(program: &Path, case: &Case) -> Measured {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let measured = LocalSet::new().block_on(&runtime, measure(case));
+    let measured = LocalSet::new().block_on(&runtime, measure(program, case));
     // Dropping the clients' tasks closes their connections, whatever their state.
     runtime.shutdown_background();
     measured
 }
 
 #[expect(clippy::cast_precision_loss, reason = "figures for people")]
-async fn measure(case: &Case) -> Measured {
-    let workdir = Workdir::new();
+async fn measure(program: &Path, case: &Case) -> Measured {
+    let workdir = Workdir::new(program);
     publish(&workdir.manifests(), 0);
     let mut server = if case.speaks == Speaks::Bare { start_bare() } else { workdir.start() };
     let dial = match case.speaks {

@@ -12,9 +12,10 @@ const OF_CASES: [(&str, [Option<f64>; 3]); 6] = [
     ("rolling_staleness_p99_ms", [Some(1.25), Some(1.75), Some(2.0)]),
     ("idle_stream_bytes", [Some(1.25), Some(1.25), Some(2.0)]),
 ];
-/// The highest acceptable values of the other figures.
-const OF_ALL: [(&str, f64); 4] =
-    [("reports_cpu_percent", 25.0), ("encodes_per_change", 1.0), ("endpoint_bytes", 300.0), ("start_10k_ms", 5_000.0)];
+/// The highest acceptable ratios of other figures to those of the released program, whose names have this prefix.
+const OF_RELEASED: [(&str, f64); 3] = [("reports_cpu_percent", 1.25), ("endpoint_bytes", 0.7), ("start_10k_ms", 2.0)];
+pub(crate) const RELEASED: &str = "released_";
+
 const CASES: [&str; 3] = ["shared", "single", "mtls"];
 /// The bare server's cases, which have no targets.
 const BARE: [&str; 2] = ["bare_shared", "bare_single"];
@@ -27,7 +28,11 @@ fn target(results: &Map<String, Value>, case: Option<&str>, figure: &str) -> Opt
             let bare = results.get(BARE[position.min(1)])?[figure].as_f64()?;
             Some((10.0 * ratio * bare).round() / 10.0)
         }
-        None => Some(OF_ALL.iter().find(|(name, _)| *name == figure)?.1),
+        None if figure == "encodes_per_change" => Some(1.0),
+        None => {
+            let ratio = OF_RELEASED.iter().find(|(name, _)| *name == figure)?.1;
+            Some((10.0 * ratio * results.get(&format!("{RELEASED}{figure}"))?.as_f64()?).round() / 10.0)
+        }
     }
 }
 

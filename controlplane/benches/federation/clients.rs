@@ -1,8 +1,9 @@
 //! xDS clients that subscribe to the endpoints of many services, and can report load on them.
 
 use std::collections::HashMap;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use envoy_types::pb::envoy::config::core::v3::address::Address;
@@ -16,18 +17,20 @@ use envoy_types::pb::envoy::service::discovery::v3::aggregated_discovery_service
 use envoy_types::pb::envoy::service::load_stats::v3::LoadStatsRequest;
 use envoy_types::pb::envoy::service::load_stats::v3::load_reporting_service_client::LoadReportingServiceClient;
 use envoy_types::pb::google::protobuf::Duration as ProtoDuration;
+use hyper_util::rt::TokioIo;
+use portolan_federation::net::Net;
 use prost::Message;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_stream::wrappers::UnboundedReceiverStream;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::{Channel, Endpoint, Uri};
 
 use crate::fleet::{Plane, service, zone};
 
 const EDS: &str = "type.googleapis.com/envoy.config.endpoint.v3.ClusterLoadAssignment";
-const SERVICES_PER_CLIENT: usize = 100;
+pub(crate) const SERVICES_PER_CLIENT: usize = 100;
 const PATIENCE: Duration = Duration::from_secs(120);
 
 /// What a client holds of one service.
@@ -35,6 +38,25 @@ pub(crate) struct Held {
     /// The cluster of each locality, by priority.
     pub(crate) clusters: Vec<String>,
     pub(crate) addresses: Vec<Ipv4Addr>,
+}
+
+/// A control plane, and how clients use it.
+pub(crate) struct Server {
+    pub(crate) cluster: usize,
+    pub(crate) xds: SocketAddr,
+    pub(crate) net: Arc<dyn Net>,
+    pub(crate) services_per_client: usize,
+}
+
+impl Server {
+    async fn connect(&self) -> Channel {
+        let (net, address) = (self.net.clone(), self.xds.to_string());
+        let dial = tower::service_fn(move |_: Uri| {
+            let (net, address) = (net.clone(), address.clone());
+            async move { net.dial(&address).await.map(TokioIo::new) }
+        });
+        Endpoint::from_static("http://portolan").connect_with_connector(dial).await.unwrap()
+    }
 }
 
 /// By zone and resource name.
@@ -54,13 +76,17 @@ fn resource(number: usize) -> String {
 impl Clients {
     /// Watches `services` from the first `zones` of the plane's cluster. Each zone reports `rate` calls a second to each.
     pub(crate) async fn start(plane: &Plane, services: Range<usize>, zones: usize, rate: f64) -> Self {
+        Self::connect(plane.server(), services, zones, rate).await
+    }
+
+    pub(crate) async fn connect(server: Server, services: Range<usize>, zones: usize, rate: f64) -> Self {
         let (held, mut tasks) = (watch::Sender::default(), JoinSet::new());
-        let (names, n): (Vec<String>, _) = (services.map(resource).collect(), plane.cluster);
+        let (names, n): (Vec<String>, _) = (services.map(resource).collect(), server.cluster);
         for number in 0..zones {
-            for (index, names) in names.chunks(SERVICES_PER_CLIENT).enumerate() {
+            for (index, names) in names.chunks(server.services_per_client).enumerate() {
                 let locality = Locality { region: format!("r{n}"), zone: zone(n, number), sub_zone: format!("c{n}") };
                 let node = Node { id: format!("client-{number}-{index}"), locality: Some(locality), ..Node::default() };
-                let channel = Endpoint::from_shared(format!("http://{}", plane.xds)).unwrap().connect().await.unwrap();
+                let channel = server.connect().await;
                 tasks.spawn(subscribe(channel.clone(), node.clone(), names.to_vec(), number, held.clone()));
                 if rate > 0.0 {
                     let rng = StdRng::seed_from_u64((1_000_000 * n + 1000 * number + index) as u64);

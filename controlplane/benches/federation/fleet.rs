@@ -20,6 +20,8 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use crate::clients::{SERVICES_PER_CLIENT, Server};
+
 pub(crate) const ZONES: usize = 3;
 pub(crate) const PODS: usize = 10;
 
@@ -43,6 +45,7 @@ pub(crate) struct Fleet {
     folder: TempDir,
     /// By cluster: where its proxy forwards peer connections to.
     peers: Vec<watch::Sender<Option<SocketAddr>>>,
+    addresses: Vec<SocketAddr>,
     /// The bytes between all clusters, in both directions.
     wan: Arc<AtomicU64>,
     _proxies: JoinSet<()>,
@@ -55,9 +58,11 @@ impl Fleet {
         let mut text =
             "apiVersion: portolan.dev/v1alpha1\nkind: Topology\nmetadata: {name: bench}\nspec:\n  regions:\n"
                 .to_owned();
+        let mut addresses = Vec::new();
         for n in 0..services.len() {
             let listener = TokioNet.listen((Ipv4Addr::LOCALHOST, 0).into()).await.unwrap();
-            let plane = format!("{{address: '{}', voter: {}}}", listener.local_addr().unwrap(), n == 0);
+            addresses.push(listener.local_addr().unwrap());
+            let plane = format!("{{address: '{}', voter: {}}}", addresses[n], n == 0);
             let zones = [0, 1, 2].map(|it| zone(n, it)).join(", ");
             writeln!(text, "  - {{name: r{n}, zones: [{zones}], clusters: [{{name: c{n}, controlPlane: {plane}}}]}}")
                 .unwrap();
@@ -71,7 +76,7 @@ impl Fleet {
         std::fs::write(folder.path().join("topology.yaml"), &text).unwrap();
         let (topology, _) = Topology::parse("topology.yaml", &text).unwrap();
         certs::dev(&folder.path().join("certs"), &topology, &[], jiff::Timestamp::now()).unwrap();
-        let fleet = Self { program: program.to_owned(), folder, peers, wan, _proxies: proxies };
+        let fleet = Self { program: program.to_owned(), folder, peers, addresses, wan, _proxies: proxies };
         for (cluster, services) in services.iter().enumerate() {
             std::fs::create_dir(fleet.path(&format!("manifests-{cluster}"))).unwrap();
             (0..*services).for_each(|service| fleet.write(cluster, service, PODS, 0));
@@ -81,6 +86,11 @@ impl Fleet {
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)
+    }
+
+    /// The address at which the others dial the control plane of `cluster`.
+    pub(crate) fn peer_address(&self, cluster: usize) -> SocketAddr {
+        self.addresses[cluster]
     }
 
     /// Replaces the manifest of one service.
@@ -207,6 +217,15 @@ impl Sub for Usage {
 }
 
 impl Plane {
+    pub(crate) fn server(&self) -> Server {
+        Server {
+            cluster: self.cluster,
+            xds: self.xds,
+            net: Arc::new(TokioNet),
+            services_per_client: SERVICES_PER_CLIENT,
+        }
+    }
+
     fn proc(&self, file: &str) -> PathBuf {
         Path::new("/proc").join(self.child.id().unwrap().to_string()).join(file)
     }

@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::fmt::Write;
+use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use futures::future::join_all;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::admin::Pollers;
-use crate::clients::Clients;
+use crate::clients::{Clients, Server};
 use crate::fleet::{Fleet, PODS, Plane, Usage, ZONES, address, service};
 use crate::{Figures, Row};
 
@@ -19,6 +20,7 @@ const SECOND: Duration = Duration::from_secs(1);
 pub(crate) async fn measure(row: Row, program: &Path, size: usize) -> Figures {
     match row {
         Row::Join => join(Fleet::new(program, &[0, size]).await, size).await,
+        Row::JoinFive => join_five(Fleet::new(program, &[0, size, size, size, size, size]).await, size).await,
         Row::Change => change(Fleet::new(program, &[0, size]).await).await,
         Row::Rejoin => rejoin(Fleet::new(program, &[size; 3]).await, size).await,
         Row::Rest => steady(Fleet::new(program, &[size; 2]).await, size, 0.0).await,
@@ -30,6 +32,8 @@ pub(crate) async fn measure(row: Row, program: &Path, size: usize) -> Figures {
         Row::Start => start(Fleet::new(program, &[size; 5]).await, size).await,
         Row::Whatif => what_if(Fleet::new(program, &[size; 3]).await, size).await,
         Row::Admin => admin(Fleet::new(program, &[size; 2]).await, size).await,
+        Row::Limit => limit(Fleet::new(program, &[size; 5]).await, size).await,
+        Row::Churn => crate::churn::measure(size).await,
     }
 }
 
@@ -93,6 +97,44 @@ async fn join(fleet: Fleet, size: usize) -> Figures {
     sleep(2 * SECOND).await;
     let used = plane.usage();
     vec![("cpu_ms", used.cpu_ms), ("wan_kb", used.wan_kb)]
+}
+
+async fn join_five(fleet: Fleet, size: usize) -> Figures {
+    // Each peer has one service of its own, which it gossips last.
+    (1..=5).for_each(|cluster| fleet.write(cluster, size + cluster, PODS, 0));
+    let mut peers = join_all((1..=5).map(|cluster| fleet.start(cluster))).await;
+    join_all(peers.iter().map(|peer| synced(peer, size + 1..size + 6))).await;
+    settle(&mut peers).await;
+    let mut plane = fleet.start(0).await;
+    synced(&plane, size + 1..size + 6).await;
+    // The state is saved within this time.
+    sleep(2 * SECOND).await;
+    vec![("cpu_ms", plane.usage().cpu_ms)]
+}
+
+/// Waits until `plane` serves endpoints of each of `services`.
+async fn synced(plane: &Plane, services: Range<usize>) {
+    Clients::start(plane, services, 1, 0.0).await.all("every cluster", |held| !held.addresses.is_empty()).await;
+}
+
+async fn limit(fleet: Fleet, size: usize) -> Figures {
+    const CLIENTS: usize = 2000;
+    const HALF: u32 = 300;
+    let mut planes = fleet.start_all().await;
+    let mut others = Vec::new();
+    for plane in &planes[1..] {
+        others.push(watch(plane, size, 2, 10.0).await);
+    }
+    let server = Server { services_per_client: (ZONES * size / CLIENTS).max(1), ..planes[0].server() };
+    let clients = Clients::connect(server, 0..size, ZONES, 10.0).await;
+    clients.all("the failover target", |held| held.clusters.iter().any(|it| it == "c1")).await;
+    let cpu = per_second(&mut planes, HALF).await[0].cpu_ms / 10.0;
+    let before = planes[0].memory_mb();
+    drop((others.remove(0), planes.remove(1)));
+    clients.all("the loss of the region", |held| held.clusters.iter().all(|it| it != "c1")).await;
+    per_second(&mut planes, HALF).await;
+    let memory = planes.iter().map(Plane::memory_mb).fold(0.0, f64::max);
+    vec![("cpu_percent", cpu), ("memory_before_mb", before), ("memory_mb", memory)]
 }
 
 /// Replaces one pod and adds or removes another, so that both the endpoint list and the gossiped state change.
@@ -229,7 +271,7 @@ fn size_of(path: &Path) -> u64 {
 async fn policy(fleet: Fleet, size: usize) -> Figures {
     let mut planes = fleet.start_all().await;
     let address = format!("--address={}", planes[0].admin);
-    let apply = async |services: std::ops::Range<usize>, timeout: usize| {
+    let apply = async |services: Range<usize>, timeout: usize| {
         let policies = services.map(service).map(|name| {
             format!(
                 "{{apiVersion: portolan.dev/v1alpha1, kind: TrafficPolicy, metadata: {{name: {name}, namespace: shop}}, \
@@ -307,13 +349,7 @@ async fn start(fleet: Fleet, size: usize) -> Figures {
     let began = Instant::now();
     let mut planes = fleet.start_all().await;
     let ready = began.elapsed();
-    let synced = async |plane: &Plane| {
-        Clients::start(plane, size..size + 5, 1, 0.0)
-            .await
-            .all("every cluster", |held| !held.addresses.is_empty())
-            .await;
-    };
-    join_all(planes.iter().map(synced)).await;
+    join_all(planes.iter().map(|plane| synced(plane, size..size + 5))).await;
     let synced = began.elapsed();
     settle(&mut planes).await;
     let cpu = per_second(&mut planes, 10).await[0].cpu_ms / 10.0;
