@@ -35,7 +35,7 @@ use super::inputs::{Inputs, Seen};
 use super::observer::Observer;
 use super::planner::Planner;
 use super::plans::Plans;
-use super::resolve::lacks_policy;
+use super::resolve::{FIRST_ANSWER, SETTLE, lacks_policy, revision};
 use super::schedule;
 
 /// The interval for removing queries without subscribers and for detecting changes of the wall clock.
@@ -48,6 +48,8 @@ pub(super) struct Core {
     settled: bool,
     /// Whether answers are withheld; see [`Core::follow_policy`].
     awaits_policy: bool,
+    /// The policy revision at the start.
+    stored_revision: u64,
     /// The wall-clock period for which the plans have the right Drains; see [`schedule::period`].
     period: Range<Duration>,
     /// When queries without subscribers are next removed.
@@ -82,7 +84,8 @@ impl Core {
             period: schedule::period(inputs.policy.as_deref(), now),
             plans: Plans::new(inputs.cluster.clone()),
             seen: Seen::new(&inputs.remote),
-            awaits_policy: lacks_policy(&inputs, false),
+            awaits_policy: lacks_policy(&inputs, revision(&inputs), false),
+            stored_revision: revision(&inputs),
             planner: Planner::new(inputs, now),
             started: now,
             settled: false,
@@ -111,6 +114,12 @@ impl Core {
     pub(super) fn of(planner: Planner) -> Self {
         let inputs = Inputs { policy: None, ..planner.inputs.clone() };
         Self { planner, awaits_policy: false, ..Self::new(inputs, HashMap::new(), Duration::ZERO) }
+    }
+
+    /// When answers stop waiting for policy. A replica with stored policy waits only as long as a new client can, because a
+    /// cluster that is down or in another Raft group may report a revision that never arrives.
+    fn policy_deadline(&self) -> Duration {
+        self.started + if self.stored_revision == 0 { SETTLE } else { FIRST_ANSWER }
     }
 
     /// The planner's inputs.

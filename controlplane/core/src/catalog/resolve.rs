@@ -87,11 +87,15 @@ fn pick(ports: &[Port], wanted: &PortRef) -> Option<u16> {
     port.map(|port| port.number)
 }
 
-/// Whether another cluster reports policy while this replica has none, or is still `catching_up` from none. The report
-/// arrives before that cluster's endpoints, and a federation without policy has nothing to wait for.
-pub(super) fn lacks_policy(inputs: &Inputs, catching_up: bool) -> bool {
-    let own = inputs.policy.as_ref().map_or(0, |set| set.revision);
-    (own == 0 || catching_up) && inputs.others().any(|other| other.policy.is_some_and(|it| it.revision > own))
+pub(super) fn revision(inputs: &Inputs) -> u64 {
+    inputs.policy.as_ref().map_or(0, |set| set.revision)
+}
+
+/// Whether another cluster reports newer policy while this replica still has the revision that it `stored` before its start,
+/// or is `catching_up` from it. The report arrives before that cluster's endpoints.
+pub(super) fn lacks_policy(inputs: &Inputs, stored: u64, catching_up: bool) -> bool {
+    let own = revision(inputs);
+    (own == stored || catching_up) && inputs.others().any(|other| other.policy.is_some_and(|it| it.revision > own))
 }
 
 /// Whether every other cluster has sent its complete state, or has failed.

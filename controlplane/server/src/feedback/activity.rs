@@ -13,6 +13,7 @@ use portolan_topology::service::{Endpoint, Health};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::outflow::Outflow;
+use super::refusal::Refusal;
 
 /// The time constant of the request rate to each destination.
 const RATE_OVER: Duration = Duration::from_secs(5);
@@ -46,6 +47,7 @@ pub(super) struct Activity {
     /// This cluster's requests per second to each destination, as of the last sample.
     pub(super) rates: FlatMap<Locality, f64>,
     pub(super) outflow: Outflow,
+    pub(super) refusal: Refusal,
     pub(super) last_sample: Option<Duration>,
     /// When a client last reported, with or without calls.
     pub(super) last_report: Option<Duration>,

@@ -12,6 +12,7 @@ mod port;
 mod probes;
 mod recordings;
 mod records;
+mod refusal;
 mod replicas;
 mod stage;
 
@@ -25,11 +26,12 @@ use portolan_core::tasks;
 use portolan_federation::Federation;
 use portolan_federation::disk::Disk;
 use portolan_federation::net::Net;
-use portolan_topology::names::{ClusterName, NodeName, ServiceId};
+use portolan_topology::names::{ClusterName, NodeName, ServiceId, ServicePort};
 use portolan_topology::policy::ModeDefaults;
 use portolan_topology::topology::Topology;
 use portolan_xds::lrs::feed::Feed;
 use portolan_xds::lrs::store::LoadStore;
+use portolan_xds::resources::name::ResourceName;
 use portolan_xds::xds_common::subscribers::Subscribers;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -59,6 +61,16 @@ pub(crate) struct Inputs {
 /// A note on each service whose calls keep leaving the region.
 pub(crate) type Outflows = BTreeMap<ServiceId, String>;
 
+/// A service port whose ready endpoints all fail their probes, while no call succeeds.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Refused {
+    pub(crate) name: ResourceName,
+    /// The cluster of the clients.
+    pub(crate) cluster: ClusterName,
+    /// Set if a route of this port leads there.
+    pub(crate) dialed: Option<ServicePort>,
+}
+
 /// The outputs of the running stage, and its input feed of load reports.
 #[derive(Clone)]
 pub(crate) struct Feedback {
@@ -68,6 +80,7 @@ pub(crate) struct Feedback {
     /// The paths of this cluster's clients that are not healthy.
     pub(crate) paths: watch::Receiver<Arc<Vec<PathShown>>>,
     pub(crate) outflows: watch::Receiver<Outflows>,
+    pub(crate) refused: watch::Receiver<Vec<Refused>>,
     pub(crate) errors: Arc<Mutex<Errors>>,
     pub(crate) recordings: Arc<Mutex<Recordings>>,
 }

@@ -18,7 +18,7 @@ use portolan_xds::lrs::feed::Batch;
 use portolan_xds::resources::name::ResourceName;
 use serde::{Deserialize, Serialize};
 
-use super::activity::{Activity, Plans, endpoints, ready};
+use super::activity::{Activity, Plans, endpoints, listed, ready};
 
 /// A port without samples for this long, and without unhealthy paths, is idle.
 const IDLE_AFTER: Duration = Duration::from_secs(30);
@@ -171,6 +171,9 @@ impl Port {
         self.next_step = now;
         for (destination, samples) in batch.samples {
             if activity.destinations.contains_key(&destination) {
+                if samples.iter().any(|sample| sample.succeeded > 0) {
+                    activity.refusal.call_succeeded(now);
+                }
                 activity.add_calls(&destination, samples.iter().map(|sample| sample.issued as f64).sum());
                 samples.into_iter().for_each(|sample| self.state.estimator.record(source, &destination, sample));
             }
@@ -210,6 +213,11 @@ impl Port {
             && self.state.findings.is_none()
             && self.state.estimator.is_blank()
             && zones.is_quiet()
+    }
+
+    /// Whether clients subscribe to it, and none of its endpoints accepts connections.
+    pub(super) fn is_refused(&self) -> bool {
+        !self.served.is_empty() && self.activity.as_ref().is_some_and(|activity| activity.refusal.is_total)
     }
 
     pub(super) fn has_expired(&self, now: Duration) -> bool {
@@ -287,6 +295,10 @@ impl Port {
             Some(recorder) => recorder.step(&mut self.state.estimator, &context, now),
             None => self.state.estimator.step(&context, now),
         };
+        let usable = listed(&self.served).filter(|(it, list)| !it.unhealthy && ready(list).next().is_some());
+        let probes =
+            usable.map(|(it, _)| (&it.locality, activity.destinations.get(&it.locality).and_then(|it| it.probe)));
+        outcome.probe.extend(activity.refusal.step(probes, now));
         outcome.changed |= !outcome.transitions.is_empty()
             || match &self.state.findings {
                 Some(findings) => findings.follows_estimates != (self.modes.capacity == Mode::Enforce),
@@ -340,7 +352,9 @@ impl Port {
         if endpoints(&self.served, locality).is_none() {
             return Probed::NoNews;
         }
-        let before = self.probes.insert(locality.clone(), Probe::new(started, answered, answered_before));
+        let probe = Probe::new(started, answered, answered_before);
+        let before = self.probes.insert(locality.clone(), probe);
+        self.activity.iter_mut().for_each(|activity| activity.refusal.probed(probe));
         self.next_step = started;
         if answered && self.state.answering.insert(locality.cluster.clone()) {
             Probed::FirstAnswer

@@ -34,7 +34,7 @@ use super::probes::{Finished, Probes};
 use super::recordings::Recordings;
 use super::records::Records;
 use super::replicas::{Changes, Clients, Replicas, payload};
-use super::{Feedback, Inputs, Outflows};
+use super::{Feedback, Inputs, Outflows, Refused};
 
 /// The stage's clock starts here, so that times before the start can be expressed.
 const ORIGIN: Duration = Duration::from_secs(366 * 24 * 3600);
@@ -81,6 +81,7 @@ pub(super) struct Stage {
     paths: watch::Sender<Arc<Vec<PathShown>>>,
     next_outflows: Duration,
     outflows: watch::Sender<Outflows>,
+    refused: watch::Sender<Vec<Refused>>,
 }
 
 /// What has changed in this step.
@@ -122,6 +123,7 @@ impl Stage {
             paths: watch::Sender::default(),
             next_outflows: ORIGIN,
             outflows: watch::Sender::default(),
+            refused: watch::Sender::default(),
             inputs,
         };
         for (key, state) in stage.records.load_ports() {
@@ -136,6 +138,7 @@ impl Stage {
             demand: stage.demand.subscribe(),
             paths: stage.paths.subscribe(),
             outflows: stage.outflows.subscribe(),
+            refused: stage.refused.subscribe(),
             errors: stage.errors.clone(),
             recordings: stage.recordings.clone(),
         };
@@ -207,6 +210,7 @@ impl Stage {
         }
         if now >= self.next_outflows {
             self.publish_outflows(now);
+            self.publish_refused();
         }
         self.publish(now);
         self.records.save(&self.states, now);
@@ -441,6 +445,21 @@ impl Stage {
             self.replicas.share_outflows(&outflows);
             self.outflows.send_replace(outflows);
         }
+    }
+
+    /// Only the replica that runs the estimators has probes.
+    fn publish_refused(&self) {
+        let mut refused = Vec::new();
+        for (key, _) in self.ports.iter().filter(|(_, port)| self.replicas.evaluates() && port.is_refused()) {
+            let calls = self.queries.get(&key.service).into_iter().flatten();
+            let calls = calls.filter(|call| self.port_key(call).as_ref() == Some(key));
+            refused.extend(calls.map(|call| Refused {
+                name: key.name(),
+                cluster: call.client.cluster.clone(),
+                dialed: call.via.as_ref().map(|via| via.dialed.clone()),
+            }));
+        }
+        self.refused.send_replace(refused);
     }
 
     /// This cluster's findings for `service`.

@@ -73,7 +73,7 @@ pub(super) async fn start(
         feedback: pipeline.feedback.clone(),
         outages: admin::Outages::start(
             xds.services().clone(),
-            pipeline.feedback.errors.clone(),
+            &pipeline.feedback,
             readiness.clone(),
             pipeline.federation.exchange().clone(),
         ),

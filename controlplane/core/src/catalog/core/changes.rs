@@ -59,10 +59,14 @@ impl Core {
         self.follow_policy(now);
     }
 
-    /// A replica that starts without stored policy must not serve plans that break its restrictions, so it withholds
-    /// them until it has caught up. That needs other control planes, so the wait ends at `SETTLE`.
-    fn follow_policy(&mut self, now: Duration) {
-        let awaits = !self.settled && lacks_policy(self.inputs(), self.awaits_policy);
+    /// A replica that starts with outdated policy, or none, must not serve plans that break the current restrictions, so it
+    /// withholds them until it has caught up. That needs other control planes, so the wait has a deadline.
+    pub(super) fn follow_policy(&mut self, now: Duration) {
+        let lacks = lacks_policy(self.inputs(), self.stored_revision, self.awaits_policy);
+        let awaits = lacks && now < self.policy_deadline();
+        if self.awaits_policy && lacks && !awaits {
+            tracing::warn!("policy has not arrived in time; serving without its restrictions until it does");
+        }
         if std::mem::replace(&mut self.awaits_policy, awaits) != awaits {
             self.queue_all(|_| true, now);
         }

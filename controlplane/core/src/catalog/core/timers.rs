@@ -30,12 +30,10 @@ impl Core {
 
     pub(super) fn queue_due(&mut self, now: Duration) {
         self.plans.take_due(now).iter().for_each(|service| self.queue(service, Priority::Bulk, now));
+        if self.awaits_policy && now >= self.policy_deadline() {
+            self.follow_policy(now);
+        }
         if !self.settled && now >= self.started + SETTLE {
-            if std::mem::take(&mut self.awaits_policy) {
-                tracing::warn!(
-                    "policy has not arrived after {SETTLE:?}; serving without its restrictions until it does"
-                );
-            }
             self.settled = true;
             self.queue_all(|_| true, now);
         }
@@ -54,6 +52,7 @@ impl Core {
     /// When [`Core::tick`] must be called next, at the latest.
     pub(in crate::catalog) fn next_tick(&self) -> Duration {
         let settle = (!self.settled).then_some(self.started + SETTLE);
+        let settle = self.awaits_policy.then(|| self.policy_deadline()).or(settle);
         let (wall, read) = self.planner.wall;
         let period_end = read.saturating_add(self.period.end.saturating_sub(wall));
         let backlog = (!self.backlog.is_empty()).then_some(Duration::ZERO);

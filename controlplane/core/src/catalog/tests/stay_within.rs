@@ -7,7 +7,7 @@ use portolan_federation::model::{PolicyStanding, Role};
 use super::world::{World, query, shown};
 use crate::catalog::core::{Core, PlanKey};
 use crate::catalog::model::intended;
-use crate::catalog::resolve::SETTLE;
+use crate::catalog::resolve::{FIRST_ANSWER, SETTLE};
 use crate::catalog::served::{NameScope, Query};
 
 const WEST: &str = "0 w1/west-a 100% 10.2.0.1:80";
@@ -100,6 +100,27 @@ fn a_new_replica_waits_for_policy_that_others_have_but_not_forever() {
             assert_eq!(shown(&answer.borrow()), ["0 e1/east-a 0% 10.0.0.1:80!"]);
         } else {
             world.wait(SETTLE);
+            assert_eq!(shown(&answer.borrow())[0], WEST);
+        }
+    }
+}
+
+#[test]
+fn a_replica_with_outdated_policy_waits_briefly_for_the_current_one() {
+    for arrives in [true, false] {
+        let mut world = world("10.0.0.1:80!");
+        world.policy("timeout: 1s");
+        world.restart();
+        world.update_remote("west-a", |west| west.policy = Some(PolicyStanding { revision: 2, role: Role::Learner }));
+        let answer = world.watch(query("a.shop", "e1/east-a"));
+        assert_eq!(shown(&answer.borrow()), ["?"]);
+        if arrives {
+            world.policy("stayWithin: Region");
+            Arc::make_mut(world.inputs.policy.as_mut().unwrap()).revision = 2;
+            world.apply();
+            assert_eq!(shown(&answer.borrow()), ["0 e1/east-a 0% 10.0.0.1:80!"]);
+        } else {
+            world.wait(FIRST_ANSWER);
             assert_eq!(shown(&answer.borrow())[0], WEST);
         }
     }

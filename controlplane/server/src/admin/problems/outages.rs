@@ -17,7 +17,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{ERRORS_RISING, Kind, NO_ENDPOINTS};
 use crate::admin::model::Problem;
-use crate::feedback::errors::{Errors, Rise};
+use crate::feedback::errors::Rise;
+use crate::feedback::{Feedback, Refused};
 
 /// A lack of endpoints is an outage once this many checks in a row, a second apart, have found it. Objects that arrive
 /// out of order cause shorter ones.
@@ -51,14 +52,10 @@ pub(crate) struct Outages {
 }
 
 impl Outages {
-    pub(crate) fn start(
-        cache: ResourceCache,
-        errors: Arc<Mutex<Errors>>,
-        readiness: Readiness,
-        exchange: Exchange,
-    ) -> Self {
+    pub(crate) fn start(cache: ResourceCache, feedback: &Feedback, readiness: Readiness, exchange: Exchange) -> Self {
         let own = Arc::<Mutex<[Found; 2]>>::default();
         let (slot, replicas) = (own.clone(), exchange.clone());
+        let (errors, refused) = (feedback.errors.clone(), feedback.refused.clone());
         let task = tasks::spawn("outages", async move {
             // A replica that is starting may not know of endpoints yet.
             readiness.wait().await;
@@ -68,8 +65,9 @@ impl Outages {
             loop {
                 checks.tick().await;
                 let rises: Found = errors.lock().step().into_iter().map(errors_rising).collect();
+                let refused = refused.borrow().iter().map(no_connections).collect::<Vec<_>>();
                 let found = [
-                    unserved.lasting(cache.unserved().into_iter().map(no_endpoints).collect()),
+                    unserved.lasting(cache.unserved().into_iter().map(no_endpoints).chain(refused).collect()),
                     rises.into_iter().take(MAX_LISTED).collect(),
                 ];
                 for ((_, topic, _), found) in OUTAGES.into_iter().zip(found.clone()) {
@@ -119,6 +117,16 @@ fn no_endpoints(Unserved { name, cluster, cause }: Unserved) -> (String, String)
         Cause::InvalidBackend => "is routed to a missing or invalid backend".to_owned(),
     };
     (key, format!("{name} {why}, and clients in {cluster} subscribe to it"))
+}
+
+fn no_connections(Refused { name, cluster, dialed }: &Refused) -> (String, String) {
+    let subject = match dialed {
+        Some(dialed) => format!("{}:{} is routed to {name}, which", dialed.service, dialed.port),
+        None => name.to_string(),
+    };
+    let message =
+        format!("{subject} has no endpoint that accepts connections, and clients in {cluster} subscribe to it");
+    (message.clone(), message)
 }
 
 fn errors_rising(Rise { name, recent, usual }: Rise) -> (String, String) {

@@ -1,0 +1,125 @@
+//! Detects a service port whose endpoints are ready but accept no connection. Pure.
+//!
+//! gRPC does not report a call that finds no connection, so load reports just stop. Only probes show the difference from a
+//! client that makes no calls.
+
+use std::time::Duration;
+
+use portolan_topology::estimate::Probe;
+use portolan_topology::names::Locality;
+
+/// A success in a report may be this much older than the report.
+const REPORT_DELAY: Duration = Duration::from_secs(2);
+/// How often each destination is probed while none answers.
+const RETRY: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Default)]
+pub(super) struct Refusal {
+    /// The start of the first failed probe since the last sign of a working endpoint.
+    since: Option<Duration>,
+    last_success: Option<Duration>,
+    /// Whether every destination has failed a probe since then.
+    pub(super) is_total: bool,
+    /// Whether calls succeeded even so: something blocks the control plane alone.
+    probes_blocked: bool,
+}
+
+impl Refusal {
+    pub(super) fn call_succeeded(&mut self, now: Duration) {
+        self.last_success = Some(now);
+        if self.since.take_if(|since| now > *since + REPORT_DELAY).is_some() {
+            self.probes_blocked = std::mem::take(&mut self.is_total);
+        }
+    }
+
+    pub(super) fn probed(&mut self, probe: Probe) {
+        if probe.answered && self.since.is_none_or(|since| probe.started >= since) {
+            *self = Self { last_success: self.last_success, ..Self::default() };
+        } else if !probe.answered && probe.answered_before && !self.probes_blocked {
+            self.since.get_or_insert(probe.started);
+        }
+    }
+
+    /// Takes the destinations that clients may use, each with its newest probe, and returns the one to probe next. They are
+    /// probed one at a time, because the first answer ends the search.
+    pub(super) fn step<'a>(
+        &mut self,
+        destinations: impl Iterator<Item = (&'a Locality, Option<Probe>)>,
+        now: Duration,
+    ) -> Option<Locality> {
+        self.is_total = false;
+        let since = self.since.filter(|_| self.last_success.is_none_or(|at| now > at + REPORT_DELAY))?;
+        let destinations = Vec::from_iter(destinations);
+        let has_failed = |probe: Probe| probe.started >= since && !probe.answered && probe.answered_before;
+        self.is_total = !destinations.is_empty() && destinations.iter().all(|(_, probe)| probe.is_some_and(has_failed));
+        let (next, probe) = destinations.into_iter().min_by_key(|(_, probe)| probe.map(|probe| probe.started))?;
+        probe.is_none_or(|probe| probe.started < since || now >= probe.started + RETRY).then(|| next.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use portolan_core::fixtures::place;
+
+    use super::*;
+
+    /// A port with the destinations `a` and `b`, whose estimator has found a probe of `a` to fail at second 10.
+    struct Port {
+        refusal: Refusal,
+        probes: [(Locality, Probe); 2],
+        second: u64,
+    }
+
+    impl Port {
+        fn new(answered_before: bool) -> Self {
+            let failed = Probe::new(Duration::from_secs(10), false, true);
+            let earlier = Probe::new(Duration::ZERO, answered_before, answered_before);
+            let mut refusal = Refusal::default();
+            refusal.probed(failed);
+            Self { refusal, probes: [(place("a"), failed), (place("b"), earlier)], second: 10 }
+        }
+
+        /// Returns how many probes were sent, and whether the port is reported at the end.
+        fn run(&mut self, seconds: u64, b_answers: bool, calls_succeed: bool) -> (usize, bool) {
+            let mut sent = 0;
+            for _ in 0..seconds {
+                self.second += 1;
+                let now = Duration::from_secs(self.second);
+                if calls_succeed {
+                    self.refusal.call_succeeded(now);
+                }
+                let next = self.refusal.step(self.probes.iter().map(|(to, probe)| (to, Some(*probe))), now);
+                for (to, probe) in self.probes.iter_mut().filter(|(to, _)| Some(to) == next.as_ref()) {
+                    *probe = Probe::new(now, b_answers && *to == place("b"), probe.answered_before);
+                    self.refusal.probed(*probe);
+                    sent += 1;
+                }
+            }
+            (sent, self.refusal.is_total)
+        }
+    }
+
+    #[test]
+    fn a_port_is_reported_from_when_every_destination_fails_until_one_answers() {
+        let mut port = Port::new(true);
+        assert_eq!(port.run(2, false, false), (1, true));
+        assert_eq!(port.run(60, false, false), (12, true));
+        assert!(!port.run(11, true, false).1);
+    }
+
+    #[test]
+    fn one_working_destination_or_one_that_never_answered_is_no_outage() {
+        assert_eq!(Port::new(true).run(60, true, false), (1, false));
+        assert_eq!(Port::new(true).run(60, false, true), (0, false));
+        assert!(!Port::new(false).run(60, false, false).1);
+    }
+
+    #[test]
+    fn probes_are_ignored_once_a_call_has_contradicted_them() {
+        let mut port = Port::new(true);
+        assert!(port.run(5, false, false).1);
+        assert!(!port.run(1, false, true).1);
+        port.refusal.probed(Probe::new(Duration::from_secs(16), false, true));
+        assert_eq!(port.run(60, false, false), (0, false));
+    }
+}
