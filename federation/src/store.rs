@@ -3,21 +3,26 @@
 //! unreadable one is ignored.
 
 use std::collections::BTreeMap;
+use std::fmt::Write as _;
 use std::io;
 use std::sync::Arc;
 
 use portolan_topology::names::ClusterName;
 use prost::Message;
+use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
 
 use crate::disk::{Disk, Journal};
 use crate::error::StartError;
 use crate::gossip::key::Key;
-use crate::gossip::state::{GossipState, Incoming, split};
+use crate::gossip::state::{GossipState, Incoming};
 use crate::gossip::value;
 use crate::proto;
 use crate::proto::value::Body;
 
 const FORMAT: u32 = 1;
+/// The numbers of two fields of [`proto::StoredFacts`].
+const FACTS: u32 = 2;
+const RECORDS: u32 = 3;
 const EPOCH: &str = "epoch";
 const GOSSIP: &str = "facts/";
 
@@ -76,12 +81,19 @@ impl Records {
 
     /// The stored form of gossiped values.
     pub(crate) fn encode_gossip<'a>(values: impl Iterator<Item = (&'a Key, &'a [u8])>) -> Vec<u8> {
-        // Concatenated messages decode as one. Built whole, the message would take three times the memory of its bytes.
+        // The values are appended as fields of the message. Built whole, it would take three times the memory of its bytes.
         let mut bytes = proto::StoredFacts { format: FORMAT, ..Default::default() }.encode_to_vec();
-        let mut values = values.peekable();
-        while values.peek().is_some() {
-            let (base, records) = split(values.by_ref().take(256));
-            bytes.extend(proto::StoredFacts { facts: base, records, ..Default::default() }.encode_to_vec());
+        let mut text = String::new();
+        for (key, raw) in values {
+            text.clear();
+            let _ = write!(text, "{key}");
+            let fields = [(1, text.as_bytes()), (2, raw)];
+            let length = fields.iter().map(|(_, it)| 1 + encoded_len_varint(it.len() as u64) + it.len()).sum();
+            begin_field(if key.is_record() { RECORDS } else { FACTS }, length, &mut bytes);
+            for (number, field) in fields {
+                begin_field(number, field.len(), &mut bytes);
+                bytes.extend_from_slice(field);
+            }
         }
         bytes
     }
@@ -167,10 +179,17 @@ fn read_gossip(parts: &[Vec<u8>]) -> Result<GossipState, String> {
     Ok(gossip)
 }
 
+/// Writes the number and the length of a protobuf field.
+fn begin_field(number: u32, length: usize, bytes: &mut Vec<u8>) {
+    encode_key(number, WireType::LengthDelimited, bytes);
+    encode_varint(length as u64, bytes);
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::disk::MemoryDisk;
+    use crate::gossip::state::split;
 
     #[tokio::test]
     async fn a_failed_write_does_not_block_the_removals_that_free_space() {

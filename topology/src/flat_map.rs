@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 use std::ops::Index;
 use std::slice;
 
+/// A map of up to this many entries is searched from the start.
+const SCANNED: usize = 32;
+
 /// A map stored as an exactly sized slice, sorted by key. A `BTreeMap` allocates room for eleven entries even for one.
 /// Adding or removing a key moves all entries, so convert a large map from a `BTreeMap` or an iterator.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -70,12 +73,12 @@ impl<K: Ord, V> FlatMap<K, V> {
     /// The value of `key`.
     #[must_use]
     pub fn get(&self, key: &K) -> Option<&V> {
-        Some(&self.0[self.position(key).ok()?].1)
+        Some(&self.0[self.find(key)?].1)
     }
 
     /// The value of `key`, for changing it.
     pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
-        Some(&mut self.0[self.position(key).ok()?].1)
+        Some(&mut self.0[self.find(key)?].1)
     }
 
     /// The value of `key`, which is added if it is absent.
@@ -83,7 +86,7 @@ impl<K: Ord, V> FlatMap<K, V> {
     where
         K: Clone,
     {
-        let at = self.position(key).unwrap_or_else(|at| {
+        let at = self.find(key).map_or_else(|| self.position(key), Ok).unwrap_or_else(|at| {
             self.insert_at(at, key.clone(), new());
             at
         });
@@ -103,7 +106,7 @@ impl<K: Ord, V> FlatMap<K, V> {
 
     /// Removes `key`, and returns its value.
     pub fn remove(&mut self, key: &K) -> Option<V> {
-        let at = self.position(key).ok()?;
+        let at = self.find(key)?;
         Some(self.edit(|entries| entries.remove(at).1))
     }
 
@@ -112,6 +115,15 @@ impl<K: Ord, V> FlatMap<K, V> {
             entries.reserve_exact(1);
             entries.insert(at, (key, value));
         });
+    }
+
+    fn find(&self, key: &K) -> Option<usize> {
+        // Names are equal by address, while their order needs their text from memory.
+        if self.0.len() <= SCANNED {
+            self.0.iter().position(|(known, _)| known == key)
+        } else {
+            self.position(key).ok()
+        }
     }
 
     fn position(&self, key: &K) -> Result<usize, usize> {
@@ -189,10 +201,10 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn edits_have_the_same_effect_as_on_a_btree_map(edits: Vec<(u8, u8, u8)>) {
+        fn edits_have_the_same_effect_as_on_a_btree_map(edits in proptest::collection::vec(proptest::prelude::any::<(u8, u8, u8)>(), 0..200)) {
             let (mut flat, mut tree) = (FlatMap::default(), BTreeMap::new());
             for (edit, key, value) in edits {
-                let key = key % 16;
+                let key = key % 128;
                 match edit % 5 {
                     0 | 1 => assert_eq!(flat.insert(key, value), tree.insert(key, value)),
                     2 => assert_eq!(flat.get_or_insert_with(&key, || value), tree.entry(key).or_insert(value)),

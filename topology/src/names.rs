@@ -231,7 +231,10 @@ impl ServiceId {
 impl fmt::Display for ServiceId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (namespace, name) = self.parts();
-        f.pad(&format!("{name}.{namespace}"))
+        if f.width().is_none() && f.precision().is_none() {
+            return [name, ".", namespace].into_iter().try_for_each(|part| f.write_str(part));
+        }
+        f.pad(&[name, ".", namespace].concat())
     }
 }
 

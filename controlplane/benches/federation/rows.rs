@@ -69,15 +69,19 @@ async fn settle(planes: &mut [Plane]) {
 }
 
 /// What each plane uses per call of `change`, beyond what it uses at rest. Changes are a second apart, so none are batched.
-async fn per_change(planes: &mut [Plane], mut change: impl AsyncFnMut(usize)) -> Vec<Usage> {
-    const CHANGES: u32 = 16;
+async fn per_change(planes: &mut [Plane], change: impl AsyncFnMut(usize)) -> Vec<Usage> {
+    per_change_every(SECOND, planes, change).await
+}
+
+async fn per_change_every(interval: Duration, planes: &mut [Plane], mut change: impl AsyncFnMut(usize)) -> Vec<Usage> {
+    let changes = (16 * SECOND).div_duration_f64(interval).round() as u32;
     change(1).await;
     settle(planes).await;
     let idle = per_second(planes, 10).await;
     let (before, began): (Vec<Usage>, _) = (planes.iter_mut().map(Plane::usage).collect(), Instant::now());
-    for number in 0..CHANGES {
+    for number in 0..changes {
         change(number as usize + 2).await;
-        sleep_until(began + (number + 1) * SECOND).await;
+        sleep_until(began + (number + 1) * interval).await;
         planes.iter_mut().for_each(|plane| _ = plane.usage());
     }
     sleep(4 * SECOND).await;
@@ -87,7 +91,7 @@ async fn per_change(planes: &mut [Plane], mut change: impl AsyncFnMut(usize)) ->
         .zip(before)
         .zip(idle)
         .map(|((plane, before), idle)| plane.usage() - before - idle.times(seconds));
-    used.map(|used| used.times(1.0 / f64::from(CHANGES))).collect()
+    used.map(|used| used.times(1.0 / f64::from(changes))).collect()
 }
 
 async fn join(fleet: Fleet, size: usize) -> Figures {
@@ -270,7 +274,7 @@ fn size_of(path: &Path) -> u64 {
 
 async fn policy(fleet: Fleet, size: usize) -> Figures {
     let mut planes = fleet.start_all().await;
-    let address = format!("--address={}", planes[0].admin);
+    let (address, began) = (format!("--address={}", planes[0].admin), Instant::now());
     let apply = async |services: Range<usize>, timeout: usize| {
         let policies = services.map(service).map(|name| {
             format!(
@@ -288,7 +292,11 @@ async fn policy(fleet: Fleet, size: usize) -> Figures {
         apply(first..size.min(first + 1000), 100).await;
     }
     let _clients = watch(&planes[0], size, 1, 0.0).await;
-    vec![("cpu_ms", per_change(&mut planes, async |number| apply(0..1, number).await).await[0].cpu_ms)]
+    // Every service is planned once more 30 s after the start.
+    sleep_until(began + 35 * SECOND).await;
+    // An edit costs less than the noise in one second at rest, so they are closer together.
+    let used = per_change_every(SECOND / 5, &mut planes, async |number| apply(0..1, number).await).await;
+    vec![("cpu_ms", used[0].cpu_ms)]
 }
 
 async fn pod(fleet: Fleet, size: usize) -> Figures {

@@ -47,14 +47,18 @@ pub(crate) struct UnknownKey(String);
 
 impl fmt::Display for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut by_zone = |kind: &str, service: &ServiceId, zone: &Option<ZoneName>| match zone {
-            Some(zone) => write!(f, "{kind}/{service}/{zone}"),
-            None => write!(f, "{kind}/{service}"),
+        // Every value is hashed and stored with this text, so it avoids the cost of `write!`.
+        let mut by_zone = |kind: &str, service: &ServiceId, zone: &Option<ZoneName>| {
+            let zone = zone.iter().flat_map(|zone| ["/", zone.as_str()]);
+            [kind, "/", service.name(), ".", service.namespace()]
+                .into_iter()
+                .chain(zone)
+                .try_for_each(|it| f.write_str(it))
         };
         match self {
             Self::Counts(service, zone) => by_zone("fact", service, zone),
             Self::Demand(service, zone) => by_zone("demand", service, zone),
-            Self::Ports(service) => write!(f, "ports/{service}"),
+            Self::Ports(service) => by_zone("ports", service, &None),
             Self::About => f.write_str("about"),
             Self::Inventory => f.write_str("inventory"),
             Self::Record(record) => write!(f, "record/{}/{}", record.0, record.1),

@@ -228,7 +228,8 @@ impl Publisher {
         let fits = first || changed.len() <= left;
         if !fits {
             let size = |key: &_| (self.demand.get(key).unwrap_or(&0.0) - demand.get(key).unwrap_or(&0.0)).abs();
-            changed.sort_by(|a, b| size(b).total_cmp(&size(a)));
+            // The bits of a non-negative float have its order.
+            changed.sort_by_cached_key(|key| std::cmp::Reverse(size(key).to_bits()));
             changed.truncate(left);
         }
         self.demand_done = fits.then(|| demand.clone());

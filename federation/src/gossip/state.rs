@@ -2,6 +2,7 @@
 //!
 //! Pure: no clock, no I/O. Receivers that have all values converge, whatever the order of arrival.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
@@ -238,27 +239,38 @@ impl GossipState {
             self.newest = self.newest.max(version);
             return true;
         }
-        if self.held.get(&key).is_some_and(|held| held.version >= version) || !fits(&key, value.body.as_ref()) {
+        if !fits(&key, value.body.as_ref()) {
             return false;
         }
-        self.forget(&key);
         let live = !matches!(value.body, Some(Body::Removed(_)));
+        let new = Held { version, raw, live };
+        match self.held.entry(key.clone()) {
+            Entry::Vacant(place) => drop(place.insert(new)),
+            Entry::Occupied(place) if place.get().version >= version => return false,
+            Entry::Occupied(mut place) => {
+                let before = place.insert(new);
+                self.uncount(&key, &before);
+            }
+        }
         if live && version.epoch == self.publisher.epoch {
             self.sum.add(&key, version.sequence);
         } else {
-            self.passing.insert(key.clone());
+            self.passing.insert(key);
         }
         self.newest = self.newest.max(version);
-        self.held.insert(key, Held { version, raw, live });
         true
     }
 
     fn forget(&mut self, key: &Key) {
+        if let Some(held) = self.held.remove(key) {
+            self.uncount(key, &held);
+        }
+    }
+
+    /// Updates the summaries for a value that is no longer held.
+    fn uncount(&mut self, key: &Key, held: &Held) {
         self.passing.remove(key);
-        if let Some(held) = self.held.remove(key)
-            && held.live
-            && held.version.epoch == self.publisher.epoch
-        {
+        if held.live && held.version.epoch == self.publisher.epoch {
             self.sum.remove(key, held.version.sequence);
         }
     }

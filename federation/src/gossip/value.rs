@@ -3,6 +3,8 @@
 //! chitchat's values are text and ours are protobuf, so each byte is encoded as the character with that code point.
 //! Gossip is compressed, so this costs little.
 
+use std::fmt::Write as _;
+
 use portolan_topology::names::ServiceId;
 use prost::Message;
 use xxhash_rust::xxh3::xxh3_64;
@@ -112,7 +114,9 @@ impl Sum {
 }
 
 fn hash(key: &Key, sequence: u64) -> u64 {
-    xxh3_64(format!("{key}@{sequence}").as_bytes())
+    let mut text = String::with_capacity(128);
+    let _ = write!(text, "{key}@{sequence}");
+    xxh3_64(text.as_bytes())
 }
 
 /// A summary of one service's gossiped endpoint counts: their newest version and their total. An endpoint list is fully

@@ -94,3 +94,29 @@ impl PartialEq for Ramp {
         self.own.paced == other.own.paced && self.localities().eq(other.localities())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use portolan_topology::plan::pace;
+    use portolan_topology::view::ServiceView;
+
+    use super::*;
+    use crate::catalog::model::Served;
+    use crate::fixtures::{place, served};
+
+    #[test]
+    fn a_plan_is_restored_whole_whatever_its_answer_omits_or_changes() {
+        let Served::Present(mut service) = served(&["10.0.0.1:80"]).to_model() else { panic!("it has an endpoint") };
+        let view = ServiceView::new(service.plan.service.clone());
+        let (mut paced, _) = pace(None, &service.plan, &view, &service.policy, Default::default());
+        let [a, b, c, d] = ["a", "b", "c", "d"]
+            .map(|zone| PlannedLocality { locality: place(zone), ..service.plan.priorities[0][0].clone() });
+        paced.plan.priorities = vec![vec![a.clone(), b.clone()], vec![c], vec![d.clone()]];
+        Arc::make_mut(&mut service).plan.priorities = vec![vec![PlannedLocality { share: 0.5, ..a }, b], vec![d]];
+
+        let ramp = Ramp::new(paced.clone(), Some(service));
+        assert_eq!(ramp.own.entries.iter().filter(|entry| matches!(entry, Entry::Served { .. })).count(), 2);
+        assert_eq!(ramp.paced(), paced);
+        assert_eq!(serde_json::to_string(&ramp).unwrap(), serde_json::to_string(&paced).unwrap());
+    }
+}

@@ -75,7 +75,6 @@ impl Activity {
         self.destinations = described;
         self.silent_until.retain(|source, _| now.contains_key(source));
         self.rates.retain(|destination, _| self.destinations.contains_key(destination));
-        self.remote_loads_at.1 = false;
     }
 
     /// Ages the rates up to a new sample.

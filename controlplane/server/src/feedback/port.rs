@@ -2,9 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use portolan_core::catalog::findings::PortFindings;
+use portolan_core::catalog::model::ServedService;
 use portolan_core::catalog::served::{NameScope, PortRef};
 use portolan_core::catalog::{PlanKey, Subscription};
 use portolan_core::overrides::Mechanism;
@@ -86,6 +88,8 @@ pub(super) struct Port {
     served: Plans,
     /// The newest probe of each destination.
     probes: FlatMap<Locality, Probe>,
+    /// Set once every destination has been probed, until they change.
+    all_probed: bool,
     /// `None` while the estimator has nothing to evaluate: no client reports, and nothing was learned.
     activity: Option<Box<Activity>>,
     next_step: Duration,
@@ -102,6 +106,7 @@ impl Port {
             modes: Modes::default(),
             served: Plans::default(),
             probes: FlatMap::default(),
+            all_probed: false,
             activity: None,
             next_step: now,
             used: now,
@@ -127,7 +132,7 @@ impl Port {
         match mechanism {
             Mechanism::PathHealth => {
                 self.state.estimator.forget_paths();
-                self.probes = FlatMap::default();
+                (self.probes, self.all_probed) = (FlatMap::default(), false);
             }
             Mechanism::CapacityEstimate => self.state.estimator.forget_capacities(),
             _ => {}
@@ -143,13 +148,19 @@ impl Port {
         if !self.served.is_empty() {
             self.used = now;
         }
-        let before = std::mem::take(&mut self.served);
+        let (before, lists) =
+            (std::mem::take(&mut self.served), |served: &Arc<ServedService>| served.endpoints.clone());
         for Subscription { query, served, modes, .. } in subscriptions {
             self.served.insert(query.client.clone(), served.clone());
             self.modes = *modes;
         }
-        self.probes.retain(|destination, _| endpoints(&self.served, destination).is_some());
-        self.activity.iter_mut().for_each(|activity| activity.follow(&before, &self.served));
+        // Most new plans only move shares.
+        if !(before.keys().eq(self.served.keys()) && before.values().map(lists).eq(self.served.values().map(lists))) {
+            self.probes.retain(|destination, _| endpoints(&self.served, destination).is_some());
+            self.activity.iter_mut().for_each(|activity| activity.follow(&before, &self.served));
+            self.all_probed = false;
+        }
+        self.activity.iter_mut().for_each(|activity| activity.remote_loads_at.1 = false);
         self.next_step = now;
     }
 
@@ -339,6 +350,16 @@ impl Port {
         let distinct = all.filter(move |it| last.replace(*it).is_none_or(|last| !std::ptr::eq(last, *it)));
         let usable = distinct.flatten().filter(|(_, endpoints)| ready(endpoints).next().is_some());
         usable.map(|(locality, _)| (locality, self.probes.get(locality).copied()))
+    }
+
+    /// Whether some destination has never been probed.
+    pub(super) fn lacks_probes(&mut self) -> bool {
+        if self.all_probed || !self.is_probed() {
+            return false;
+        }
+        let lacks = self.probes().any(|(_, probe)| probe.is_none());
+        self.all_probed = !lacks;
+        lacks
     }
 
     pub(super) fn ready_addresses(&self, destination: &Locality) -> Vec<SocketAddr> {

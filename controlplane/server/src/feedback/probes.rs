@@ -87,9 +87,9 @@ impl Probes {
     }
 
     /// Queues the probes that a port's estimator has `asked` for, and those of destinations that the port has never probed.
-    pub(super) fn request(&mut self, key: &PortKey, port: &Port, asked: BTreeSet<Locality>) {
+    pub(super) fn request(&mut self, key: &PortKey, port: &mut Port, asked: BTreeSet<Locality>) {
         asked.into_iter().for_each(|destination| self.hurry((key.clone(), destination)));
-        if port.probes().any(|(_, probe)| probe.is_none()) {
+        if port.lacks_probes() {
             self.first.insert(key.clone());
         }
     }
@@ -265,9 +265,9 @@ mod tests {
             ("use1-b", "127.0.0.1", &local[..], &[local[1], local[3]][..]),
             ("use1-a", "a.test", &local[..], &local[..]),
         ] {
-            let (net, (key, port)) = (fake(&[]), port_with(80, listed));
+            let (net, (key, mut port)) = (fake(&[]), port_with(80, listed));
             let mut probes = probes_of(cluster, host, &net);
-            probes.request(&key, &port, BTreeSet::new());
+            probes.request(&key, &mut port, BTreeSet::new());
             probes.start(&[(key, port)].into(), Duration::ZERO);
             assert_eq!(probes.running.next().await.is_some(), !expected.is_empty(), "no probe is no evidence");
             net.dialed.lock().sort();
@@ -281,9 +281,9 @@ mod tests {
         // The first probe tries every second address, from the second.
         for (open, expected) in [("10.0.0.4:80", (true, 50, 2)), ("10.0.0.1:80", (false, 700, 4))] {
             let (net, start) = (fake(&[open]), Instant::now());
-            let (key, port) = port_with(80, &Vec::from_iter(addresses.iter().map(String::as_str)));
+            let (key, mut port) = port_with(80, &Vec::from_iter(addresses.iter().map(String::as_str)));
             let mut probes = probes_of("use1-a", "127.0.0.1", &net);
-            probes.request(&key, &port, BTreeSet::new());
+            probes.request(&key, &mut port, BTreeSet::new());
             probes.start(&[(key, port)].into(), Duration::ZERO);
             let answered = probes.next().await.answered;
             assert_eq!((answered, start.elapsed().as_millis(), net.dialed.lock().len()), expected);
@@ -295,10 +295,10 @@ mod tests {
         let addresses = Vec::from_iter((1..=250).map(|last| format!("10.0.0.{last}:80")));
         let net = fake(&Vec::from_iter(addresses.iter().map(String::as_str)));
         let mut probes = probes_of("use1-a", "127.0.0.1", &net);
-        let ports: Ports = (1..).zip(&addresses).map(|(port, address)| port_with(port, &[address])).collect();
-        for (key, port) in &ports {
-            let urgent = port.probes().map(|(it, _)| it.clone()).filter(|_| key.port > 240);
-            probes.request(key, port, urgent.collect());
+        let mut ports: Ports = (1..).zip(&addresses).map(|(port, address)| port_with(port, &[address])).collect();
+        for (key, port) in &mut ports {
+            let urgent = port.probes().map(|(it, _)| it.clone()).filter(|_| key.port > 240).collect();
+            probes.request(key, port, urgent);
         }
         for dialed in [110, 210, 250] {
             probes.schedule(&ports, Duration::ZERO);
@@ -316,12 +316,12 @@ mod tests {
         let net = fake(&["10.0.0.1:80"]);
         let mut probes = probes_of("use1-a", "127.0.0.1", &net);
         let address = |port| if port == 200 { "10.0.0.2:80" } else { "10.0.0.1:80" };
-        let ports: Ports = (1..=200).map(|port| port_with(port, &[address(port)])).collect();
+        let mut ports: Ports = (1..=200).map(|port| port_with(port, &[address(port)])).collect();
         // How many ports are answered, and how many connections were tried so far.
         let mut round = async |urgent: bool| {
-            for (key, port) in ports.iter().take(if urgent { 100 } else { 200 }) {
-                let asked = port.probes().map(|(it, _)| it.clone()).filter(|_| urgent);
-                probes.request(key, port, asked.collect());
+            for (key, port) in ports.iter_mut().take(if urgent { 100 } else { 200 }) {
+                let asked = port.probes().map(|(it, _)| it.clone()).filter(|_| urgent).collect();
+                probes.request(key, port, asked);
             }
             probes.first.retain(|_| !urgent);
             probes.start(&ports, Duration::ZERO);
@@ -343,8 +343,8 @@ mod tests {
         let net = fake(&addresses[..3]);
         let (mut probes, mut ports) = (probes_of("use1-a", "127.0.0.1", &net), BTreeMap::new());
         for (port, address) in (1..).zip(addresses) {
-            let (key, port) = port_with(port, &[address]);
-            probes.request(&key, &port, BTreeSet::new());
+            let (key, mut port) = port_with(port, &[address]);
+            probes.request(&key, &mut port, BTreeSet::new());
             ports.insert(key, port);
         }
         // The ports that probe in a round, and whether each has ever been answered.

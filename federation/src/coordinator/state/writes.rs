@@ -75,6 +75,8 @@ pub(crate) struct Writes {
     unsaved: BTreeMap<ClusterName, Unsaved>,
     /// When each cluster's last write was, if it is recent and held only demand.
     demand_saved: BTreeMap<ClusterName, Instant>,
+    /// The clusters whose record this process has begun to write.
+    written: BTreeSet<ClusterName>,
     /// The writers of those records, except while they write.
     journals: BTreeMap<ClusterName, Journal>,
     pub(crate) epoch_unsaved: bool,
@@ -84,7 +86,9 @@ pub(crate) struct Writes {
 
 impl Writes {
     pub(crate) fn value_changed(&mut self, cluster: &ClusterName, key: Key, raw: Bytes) {
-        if let Some(unsaved) = self.unsaved.entry(cluster.clone()).or_insert_with(|| Some(BTreeMap::new())) {
+        // The first write of a record is whole, so until then its values need not be collected.
+        let changes = || self.written.contains(cluster).then(BTreeMap::new);
+        if let Some(unsaved) = self.unsaved.entry(cluster.clone()).or_insert_with(changes) {
             unsaved.insert(key, raw);
         }
     }
@@ -107,6 +111,7 @@ impl Writes {
         let mut gossip = Vec::new();
         for (cluster, new) in &unsaved {
             let Some(all) = states.get(cluster) else { continue };
+            self.written.insert(cluster.clone());
             let journal = self.journals.remove(cluster).unwrap_or_else(|| Records::gossip_journal(cluster));
             let new = new.as_ref().filter(|_| !journal.needs_whole());
             let bytes = new.map_or_else(

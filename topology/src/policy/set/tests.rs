@@ -134,3 +134,20 @@ fn the_strictest_stay_within_of_any_level_applies() {
     );
     assert_eq!([of("stock.shop", None), of("cart.other", None)], [Some(Boundary), None]);
 }
+
+#[test]
+fn the_policies_that_overlap_one_are_those_of_its_services_and_its_namespace() {
+    let set = set(&[
+        policy("all", "{kind: Namespace, name: shop}", "timeout: 1s"),
+        policy("both", "{kind: Service, name: stock}, {kind: Service, name: cart, sectionName: http}", "timeout: 1s"),
+        policy("cart", "{kind: Service, name: cart}", "timeout: 1s"),
+        policy("feed", "{kind: Service, name: feed}", "timeout: 1s"),
+        policy("other", "{kind: Service, name: cart}", "timeout: 1s").replace("namespace: shop", "namespace: bank"),
+    ]
+    .concat());
+    let overlapping = |name: &str| {
+        let found = set.overlapping(&[set.objects[&traffic_key("shop", name)].object.clone()]).objects;
+        Vec::from_iter(found.keys().map(|key| key.trim_start_matches("TrafficPolicy/shop/"))).join(" ")
+    };
+    assert_eq!(["cart", "feed", "all"].map(overlapping), ["all both cart", "all feed", "all both cart feed"]);
+}
