@@ -107,7 +107,8 @@ mod tests {
     #[test]
     fn a_plan_is_restored_whole_whatever_its_answer_omits_or_changes() {
         let Served::Present(mut service) = served(&["10.0.0.1:80"]).to_model() else { panic!("it has an endpoint") };
-        let view = ServiceView::new(service.plan.service.clone());
+        let (localities, demand, liveness) = Default::default();
+        let view = ServiceView { service: service.plan.service.clone(), localities, demand, liveness };
         let (mut paced, _) = pace(None, &service.plan, &view, &service.policy, Default::default());
         let [a, b, c, d] = ["a", "b", "c", "d"]
             .map(|zone| PlannedLocality { locality: place(zone), ..service.plan.priorities[0][0].clone() });
