@@ -35,6 +35,8 @@ pub struct World {
     pub slow_links: BTreeMap<[usize; 2], u64>,
     /// By how many seconds each cluster's clocks are off.
     pub skews: BTreeMap<usize, i64>,
+    /// The pods that were starting when a new primary Service first listed them.
+    pub starting_in_primary: BTreeSet<IpAddr>,
     addresses: u32,
 }
 
@@ -133,7 +135,14 @@ impl World {
             }
             Event::Export { namespace, cluster, exported: true } => _ = self.unexported.remove(&(cluster, namespace)),
             Event::Export { namespace, cluster, .. } => _ = self.unexported.insert((cluster, namespace)),
-            Event::Route { service, route: Some(route) } => _ = self.routes.insert(service, route),
+            Event::Route { service, route: Some(route) } => {
+                if route.primary && self.routes.get(&service).is_none_or(|before| !before.primary) {
+                    let starting = self.listed(&service).filter(|(_, pod)| pod.state == PodState::Starting);
+                    let starting = Vec::from_iter(starting.map(|(address, _)| *address));
+                    self.starting_in_primary.extend(starting);
+                }
+                self.routes.insert(service, route);
+            }
             Event::Route { service, .. } => _ = self.routes.remove(&service),
             Event::Topology { cluster, version } => self.topologies[cluster] = version,
             Event::Partition { from, to, one_way, pods } => {

@@ -11,7 +11,7 @@ use futures::future::join_all;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::admin::Pollers;
-use crate::clients::{Clients, Server};
+use crate::clients::{Clients, Held, Server};
 use crate::fleet::{Fleet, PODS, Plane, Usage, ZONES, address, service};
 use crate::{Figures, Row};
 
@@ -124,6 +124,7 @@ async fn synced(plane: &Plane, services: Range<usize>) {
 async fn limit(fleet: Fleet, size: usize) -> Figures {
     const CLIENTS: usize = 2000;
     const HALF: u32 = 300;
+    let fails_over_to_c1 = |held: &Held| held.clusters.iter().find(|it| *it != "c0").is_some_and(|it| it == "c1");
     let mut planes = fleet.start_all().await;
     let mut others = Vec::new();
     for plane in &planes[1..] {
@@ -131,11 +132,11 @@ async fn limit(fleet: Fleet, size: usize) -> Figures {
     }
     let server = Server { services_per_client: (ZONES * size / CLIENTS).max(1), ..planes[0].server() };
     let clients = Clients::connect(server, 0..size, ZONES, 10.0).await;
-    clients.all("the failover target", |held| held.clusters.iter().any(|it| it == "c1")).await;
+    clients.all("the failover target", fails_over_to_c1).await;
     let cpu = per_second(&mut planes, HALF).await[0].cpu_ms / 10.0;
     let before = planes[0].memory_mb();
     drop((others.remove(0), planes.remove(1)));
-    clients.all("the loss of the region", |held| held.clusters.iter().all(|it| it != "c1")).await;
+    clients.all("the next region", |held| !fails_over_to_c1(held)).await;
     per_second(&mut planes, HALF).await;
     let memory = planes.iter().map(Plane::memory_mb).fold(0.0, f64::max);
     vec![("cpu_percent", cpu), ("memory_before_mb", before), ("memory_mb", memory)]

@@ -174,7 +174,12 @@ impl Caller<'_> {
         let has_pods = |service: &str| self.world.started(service).any(|pod| pod.locality == own);
         let route = self.world.route(call.cluster, &call.service);
         let prefers_zone = self.rules.field("locality")["preference"].as_str().is_none_or(|it| it == "Zone");
+        // A new Service cannot tell starting pods from failed ones.
+        let looks_failed = self.world.listed(&call.service).any(|(address, pod)| {
+            pod.locality == own && pod.state == PodState::Starting && self.world.starting_in_primary.contains(address)
+        });
         let belongs = call.name != Name::Pod
+            && !(looks_failed && route.is_some_and(|it| it.primary))
             && has_pods(&call.service)
             && route.is_none_or(|it| {
                 self.rules.allows_backend(own) && (it.canary_percent == 0 || has_pods(&canary_of(&call.service)))
