@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use envoy_types::pb::envoy::config::core::v3::address::Address;
-use envoy_types::pb::envoy::config::core::v3::{Locality, Node};
+use envoy_types::pb::envoy::config::core::v3::{HealthStatus, Locality, Node};
 use envoy_types::pb::envoy::config::endpoint::v3::lb_endpoint::HostIdentifier;
 use envoy_types::pb::envoy::config::endpoint::v3::{
-    ClusterLoadAssignment, ClusterStats, LbEndpoint, UpstreamLocalityStats,
+    ClusterLoadAssignment, ClusterStats, LbEndpoint, LocalityLbEndpoints, UpstreamLocalityStats,
 };
 use envoy_types::pb::envoy::service::discovery::v3::DiscoveryRequest;
 use envoy_types::pb::envoy::service::discovery::v3::aggregated_discovery_service_client::AggregatedDiscoveryServiceClient;
@@ -35,7 +35,7 @@ const PATIENCE: Duration = Duration::from_secs(120);
 
 /// What a client holds of one service.
 pub(crate) struct Held {
-    /// The cluster of each locality, by priority.
+    /// The cluster of each locality that has a usable endpoint, by priority.
     pub(crate) clusters: Vec<String>,
     pub(crate) addresses: Vec<Ipv4Addr>,
 }
@@ -138,6 +138,9 @@ fn summary(mut assignment: ClusterLoadAssignment) -> Held {
         let Address::SocketAddress(socket) = endpoint.address.as_ref()?.address.as_ref()? else { return None };
         socket.address.parse().ok()
     };
+    let is_usable = |locality: &LocalityLbEndpoints| {
+        locality.lb_endpoints.iter().any(|endpoint| endpoint.health_status() != HealthStatus::Unhealthy)
+    };
     assignment.endpoints.sort_by_key(|locality| locality.priority);
     Held {
         addresses: assignment
@@ -146,7 +149,12 @@ fn summary(mut assignment: ClusterLoadAssignment) -> Held {
             .flat_map(|locality| &locality.lb_endpoints)
             .filter_map(address)
             .collect(),
-        clusters: assignment.endpoints.into_iter().filter_map(|it| Some(it.locality?.sub_zone)).collect(),
+        clusters: assignment
+            .endpoints
+            .into_iter()
+            .filter(is_usable)
+            .filter_map(|it| Some(it.locality?.sub_zone))
+            .collect(),
     }
 }
 
