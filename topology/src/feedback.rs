@@ -24,7 +24,7 @@ pub struct Feedback {
 
 /// How much of a source's traffic a path may get.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", tag = "state")]
+#[serde(from = "EncodedLimit", into = "EncodedLimit")]
 #[non_exhaustive]
 pub enum Limit {
     /// No traffic, unless no other destination is left.
@@ -35,6 +35,43 @@ pub enum Limit {
         /// A fraction from 0 to 1.
         share: f64,
     },
+    /// At most `share`, while a path that was unreachable is tested. The rest may go wherever it went during the outage.
+    Recovering {
+        /// A fraction from 0 to 1.
+        share: f64,
+    },
+}
+
+/// Earlier releases know only these two states, and read a recovering path as degraded.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", tag = "state")]
+enum EncodedLimit {
+    Unreachable,
+    Degraded {
+        share: f64,
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        recovering: bool,
+    },
+}
+
+impl From<EncodedLimit> for Limit {
+    fn from(encoded: EncodedLimit) -> Self {
+        match encoded {
+            EncodedLimit::Unreachable => Self::Unreachable,
+            EncodedLimit::Degraded { share, recovering: false } => Self::Degraded { share },
+            EncodedLimit::Degraded { share, recovering: true } => Self::Recovering { share },
+        }
+    }
+}
+
+impl From<Limit> for EncodedLimit {
+    fn from(limit: Limit) -> Self {
+        match limit {
+            Limit::Unreachable => Self::Unreachable,
+            Limit::Degraded { share } => Self::Degraded { share, recovering: false },
+            Limit::Recovering { share } => Self::Degraded { share, recovering: true },
+        }
+    }
 }
 
 impl Limit {
@@ -43,7 +80,7 @@ impl Limit {
     pub fn share(self) -> f64 {
         match self {
             Self::Unreachable => 0.0,
-            Self::Degraded { share } => share,
+            Self::Degraded { share } | Self::Recovering { share } => share,
         }
     }
 }

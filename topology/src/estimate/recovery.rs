@@ -95,6 +95,7 @@ impl Avoided {
     pub(super) fn limit(&self) -> Limit {
         match self.state() {
             PathState::Unreachable => Limit::Unreachable,
+            PathState::Recovering if self.is_unreachable() => Limit::Recovering { share: self.cap() },
             _ => Limit::Degraded { share: self.cap() },
         }
     }

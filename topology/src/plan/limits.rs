@@ -1,4 +1,4 @@
-//! Enforces the caps on degraded paths: moves the load above a cap to other destinations, as far as it may go there.
+//! Enforces the caps on paths: moves the load above a cap to other destinations, as far as it may go there.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -30,7 +30,8 @@ pub(super) fn limits_of<'a>(
         Limit::Degraded { share } if share < 1.0 && !weighted => {
             Some((destination, Limit::Degraded { share: share.max(0.0) }))
         }
-        Limit::Degraded { .. } => None,
+        Limit::Recovering { share } if share < 1.0 => Some((destination, Limit::Recovering { share: share.max(0.0) })),
+        Limit::Degraded { .. } | Limit::Recovering { .. } => None,
     })
 }
 
@@ -84,11 +85,48 @@ impl<'a> Capped<'a> {
     fn receivers(&self, world: &World<'_>) -> Vec<TierGroups> {
         let tiers = self.source.tiers();
         let within = tiers.partition_point(|tier| tier.rank <= reach(self.from));
+        let keeps_weights = |destination: usize| {
+            let cluster = &world.destinations[destination].locality.cluster;
+            let mut capped = world.destinations.iter().zip(&self.excess).filter(|(_, excess)| **excess > 0.0);
+            world.policy.locality.cluster_weights.is_none() || capped.any(|(it, _)| it.locality.cluster == *cluster)
+        };
         only(&tiers[..within], |destination| {
             !self.closed[destination]
+                && keeps_weights(destination)
                 && world.destinations[destination].drain.is_none()
                 && self.source.limit(destination) != Some(Limit::Unreachable)
         })
+    }
+
+    /// Places the load that would return to recovering paths, as if they were still unreachable. Otherwise a test would send
+    /// all calls to a path that may be dead.
+    fn spare_recovering(&mut self, world: &World<'_>, capacities: &Capacities, load: &mut Vec<f64>) {
+        let source = self.source;
+        let recovering = (0..self.excess.len()).filter(|destination| source.is_recovering(*destination));
+        let part = recovering.clone().map(|it| self.excess[it]).sum::<f64>() / self.excess.iter().sum::<f64>();
+        if self.displaced * part <= NOTHING {
+            return;
+        }
+        let (tiers, supply) = (only(source.tiers(), |it| !source.is_recovering(it)), capacities.supply(source.drains));
+        let all = TierGroups::flat(tiers.iter().flat_map(TierGroups::destinations).collect());
+        if all.destinations().all(|destination| supply.weight[destination] == 0.0) {
+            return;
+        }
+        let staying = self.displaced * (1.0 - part);
+        self.displaced -= staying;
+        let mut fractions = vec![0.0; self.shares.len()];
+        if source.rule(world, capacities) == Rule::Configuration {
+            let tiers = tiers.iter().map(Cow::Borrowed).collect();
+            let stream = Stream { demand: self.displaced_rate(), tiers, weights: &supply.capacity };
+            let room = Vec::from_iter(supply.capacity.iter().map(|capacity| capacity * world.target));
+            place(std::slice::from_mut(self), vec![vec![stream]], &room, load);
+            all.split(&supply.capacity, |_| true, |destination, fraction| fractions[destination] = fraction);
+        } else {
+            fractions = by_readiness(world, &tiers, supply).shares;
+        }
+        self.shares.iter_mut().zip(fractions).for_each(|(share, fraction)| *share += self.displaced * fraction);
+        recovering.for_each(|destination| self.excess[destination] = 0.0);
+        self.displaced = staying;
     }
 
     fn displaced_rate(&self) -> f64 {
@@ -146,10 +184,13 @@ pub(super) fn enforce<'a>(
         moving = sources.iter_mut().fold(false, |moving, capped| capped.cut() | moving);
     }
     let mut moved = false;
-    for Capped { shares, excess, displaced, .. } in sources {
-        let returned = displaced / excess.iter().sum::<f64>();
+    for mut capped in sources {
+        let cut: f64 = capped.excess.iter().sum();
+        capped.spare_recovering(world, capacities, &mut load);
+        let Capped { shares, excess, displaced, .. } = capped;
+        let returned = displaced / excess.iter().sum::<f64>().max(f64::MIN_POSITIVE);
         shares.iter_mut().zip(excess).for_each(|(share, excess)| *share += excess * returned);
-        moved |= returned < 1.0 - NO_SHARE;
+        moved |= displaced / cut < 1.0 - NO_SHARE;
     }
     moved
 }

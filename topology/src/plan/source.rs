@@ -78,7 +78,11 @@ impl Source {
             .filter(|tiers| tiers.iter().flat_map(TierGroups::destinations).any(is_ready));
         let destinations =
             || reachable.as_ref().unwrap_or(&failover_order.tiers).iter().flat_map(TierGroups::destinations);
+        // A path that is being tested may still be unreachable, so it counts only if no other is ready.
+        let is_tested = |destination: usize| matches!(limits.get(destination), Some(Some(Limit::Recovering { .. })));
+        let only_tested = destinations().filter(|destination| is_ready(*destination)).all(is_tested);
         let drains = destinations()
+            .filter(|destination| only_tested || !is_tested(*destination))
             .any(|destination| is_ready(destination) && world.destinations[destination].undrained() > 0.0);
         let demand = demand.filter(|demand| *demand >= 0.0).map(|demand| demand.min(MOST));
         Self { locality: locality.clone(), demand, cluster_local, failover_order, limits, reachable, drains }
@@ -93,14 +97,18 @@ impl Source {
         *self.limits.get(destination)?
     }
 
+    pub(super) fn is_recovering(&self, destination: usize) -> bool {
+        matches!(self.limit(destination), Some(Limit::Recovering { .. }))
+    }
+
     pub(super) fn has_limits(&self) -> bool {
         !self.limits.is_empty()
     }
 
-    /// The destinations on its degraded paths, each with the cap on its unit's share.
+    /// The destinations on its degraded and recovering paths, each with the cap on its unit's share.
     pub(super) fn caps(&self) -> impl Iterator<Item = (usize, f64)> {
         self.limits.iter().enumerate().filter_map(|(destination, limit)| match limit {
-            Some(Limit::Degraded { share }) => Some((destination, *share)),
+            Some(Limit::Degraded { share } | Limit::Recovering { share }) => Some((destination, *share)),
             _ => None,
         })
     }

@@ -240,7 +240,7 @@ impl<'a> Planner<'a> {
     /// Why a unit of the first priority has its share.
     fn reason(&self, seen: &Seen, share: f64, taken: &[Taken<'_>]) -> Reason {
         let pressure = self.pressure(seen);
-        let capped = matches!(self.limit(seen), Some(Limit::Degraded { share: cap }) if share > cap - NO_SHARE);
+        let capped = matches!(self.limit(seen), Some(Limit::Degraded { share: cap } | Limit::Recovering { share: cap }) if share > cap - NO_SHARE);
         match self.drain(seen) {
             Some(drain) if self.source.drains => return Reason::Drained { drain },
             Some(drain) => return Reason::DrainedButLast { drain },

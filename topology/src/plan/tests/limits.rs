@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::pacing::{BEHIND_GATEWAYS, Run, west_behind_gateways};
 use super::world::{EUROPE, EUROPE_B, NEXT, WEST, WEST_B, World, ZONE, cluster, failover, find, ladder, locality};
-use crate::feedback::Limit::{Degraded, Unreachable};
+use crate::feedback::Limit::{Degraded, Recovering, Unreachable};
 use crate::plan::Reason;
 use crate::policy::WeightedCluster;
 use crate::view::Liveness;
@@ -38,8 +38,41 @@ fn load_from_an_unreachable_locality_goes_anywhere_even_into_overload() {
 }
 
 #[test]
+fn a_test_of_an_unreachable_path_gets_only_its_share_wherever_the_rest_has_gone() {
+    let (mut world, test) = (World::new(), Recovering { share: 0.02 });
+    world.topology.failover.clear();
+    world.limit(ZONE, test).check(&[(ZONE, 0.02), (NEXT, 0.98)]);
+    // To a region that is no failover target.
+    world.clone().limit(NEXT, Unreachable).check(&[(ZONE, 0.02), (WEST, 0.49), (WEST_B, 0.49)]);
+    world.clone().limit(NEXT, test).check(&[(ZONE, 0.02), (NEXT, 0.02), (WEST, 0.48)]);
+    // To a degraded zone, whose errors still move nothing out of the region.
+    world.clone().cap(NEXT, 0.0).check(&[(ZONE, 0.02), (NEXT, 0.98)]);
+    // Beyond configured capacity.
+    let mut full = world.clone();
+    full.limit(NEXT, Unreachable).configured(100.0).demand(ZONE, 10_000.0);
+    full.check(&[(ZONE, 0.02), (WEST, 0.245), (EUROPE, 0.245)]);
+    // To a drained zone, because no other is allowed.
+    world.policy.locality.allowed_regions = Some(vec!["us-east".parse().unwrap()]);
+    world.drain("zone=us-east-1b", 100).check(&[(ZONE, 0.02), (NEXT, 0.98)]);
+    // Within a weighted cluster, or to the others.
+    canary().limit(ZONE, test).check(&[(ZONE, 0.02), (NEXT, 0.88), (WEST, 0.05)]);
+    canary().limit(WEST, test).limit(WEST_B, Unreachable).check(&[(ZONE, 0.49), (WEST, 0.02)]);
+}
+
+#[test]
+fn earlier_releases_read_a_recovering_limit_as_degraded() {
+    for (limit, json) in [
+        (Unreachable, r#"{"state":"unreachable"}"#),
+        (Degraded { share: 0.5 }, r#"{"state":"degraded","share":0.5}"#),
+        (Recovering { share: 0.5 }, r#"{"state":"degraded","share":0.5,"recovering":true}"#),
+    ] {
+        assert_eq!((&*serde_json::to_string(&limit).unwrap(), serde_json::from_str(json).unwrap()), (json, limit));
+    }
+}
+
+#[test]
 fn the_last_usable_locality_stays() {
-    for limit in [Unreachable, Degraded { share: 0.0 }] {
+    for limit in [Unreachable, Degraded { share: 0.0 }, Recovering { share: 0.0 }] {
         let mut world = World::new();
         world.policy.locality.allowed_regions = Some(vec!["us-east".parse().unwrap()]);
         world.limit(ZONE, limit).limit(NEXT, limit).check(&[(ZONE, 1.0)]);

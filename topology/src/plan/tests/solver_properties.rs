@@ -7,7 +7,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::Index;
 
-use super::cases::{Knows, all, holds_and_catches, limit, places, worlds};
+use super::cases::{Knows, all, holds_and_catches, limit, places, sums_to_one, worlds};
 use super::world::World;
 use crate::feedback::Limit;
 use crate::names::Locality;
@@ -180,5 +180,23 @@ fn caps_never_export_an_outage() {
             prop_assert!(all(&capped).all(|to| !is_drained(&to.locality) || to.share == 0.0), "{capped:#?}");
         }
         Ok(())
+    });
+}
+
+#[test]
+fn a_recovering_path_gets_at_most_its_limit_unless_no_other_is_left() {
+    let worlds = (prop_oneof![busy(true), busy(false)], proptest::option::of(any::<Index>()));
+    holds_and_catches(Bug::ForgetsAShare, &worlds, |(mut world, drain)| {
+        if let Some(drain) = drain {
+            world.drain(&format!("zone={}", drain.get(&places()).split_once('/').unwrap().0), 100);
+        }
+        let limits = world.feedback.limits.values_mut().flat_map(BTreeMap::values_mut);
+        limits.for_each(|limit| *limit = Limit::Recovering { share: 0.01 });
+        let plan = world.plan();
+        let is_tested = |to: &Locality| world.feedback.limits.get(&world.client).is_some_and(|it| it.contains_key(to));
+        if all(&plan).any(|to| !to.unhealthy && !is_tested(&to.locality)) {
+            prop_assert!(all(&plan).all(|to| !is_tested(&to.locality) || to.share <= 0.0101), "{plan:#?}");
+        }
+        sums_to_one(&plan)
     });
 }
