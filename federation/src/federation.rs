@@ -18,6 +18,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tonic::transport::Server;
 
 use crate::addressing::{self, RemoteHosts};
+use crate::compat::RemoteSender;
 use crate::coordinator::{Command, Coordinator, Inputs, Memory};
 use crate::disk::Disk;
 use crate::error::StartError;
@@ -91,7 +92,7 @@ impl Default for Options {
 /// A running federation. Dropping it ends it.
 pub struct Federation {
     commands: mpsc::UnboundedSender<Command>,
-    remote: tracked::Receiver<Remote, Part>,
+    remote: Arc<RemoteSender>,
     hosts: tracked::Receiver<RemoteHosts, ServiceId>,
     peer_addr: SocketAddr,
     refusals: Arc<Refusals>,
@@ -123,13 +124,20 @@ impl Federation {
     /// The latest state received from the other clusters.
     #[must_use]
     pub fn remote(&self) -> watch::Receiver<Arc<Remote>> {
-        self.remote.snapshots()
+        self.remote_changes().snapshots()
     }
 
     /// Like [`Federation::remote`], with the parts that have changed.
     #[must_use]
     pub fn remote_changes(&self) -> tracked::Receiver<Remote, Part> {
-        self.remote.clone()
+        self.remote.subscribe_released()
+    }
+
+    /// Like [`Federation::remote_changes`], without a second copy of the state.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn remote_state(&self) -> tracked::Receiver<crate::remote_state::Remote, Part> {
+        self.remote.subscribe()
     }
 
     /// The hostnames in the endpoint lists of [`Federation::remote`]. They are updated before their lists.
@@ -407,7 +415,10 @@ pub async fn start_with(
         supervisor.spawn_fallible("Raft member", policy.clone().panicked()),
         supervisor.spawn("replica follower", following),
         supervisor.spawn_fallible("peer server", server),
-        supervisor.spawn("peer tunnels", peers::keep_tunnels(shared.clone(), credentials.clone(), remote.snapshots())),
+        supervisor.spawn(
+            "peer tunnels",
+            peers::keep_tunnels(shared.clone(), credentials.clone(), remote.subscribe().snapshots()),
+        ),
         supervisor.spawn("peer dialer", peers::keep_dialled(shared.clone(), net, credentials, dial_rng)),
         supervisor.spawn("federation coordinator", coordinator.run(inputs)),
     ];

@@ -9,6 +9,7 @@ pub mod addressing;
 pub mod certs;
 #[doc(hidden)]
 pub mod clock;
+mod compat;
 mod coordinator;
 pub mod disk;
 mod error;
@@ -35,6 +36,8 @@ mod proto {
 }
 mod probe;
 mod remote;
+#[doc(hidden)]
+pub mod remote_state;
 mod replicas;
 mod store;
 pub mod supervisor;

@@ -1,10 +1,13 @@
 //! Converts a cluster's gossiped state into the snapshot that the rest of the control plane reads. Pure.
 
 use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::sync::Arc;
 use std::time::Duration;
 
 use portolan_topology::changes::put;
-use portolan_topology::names::{ClusterName, ServiceId};
+use portolan_topology::names::{ClusterName, ServiceId, ZoneName};
+use portolan_topology::pool::Pool;
 use portolan_topology::service::{EndpointCounts, Export, ExportedPort, Port};
 use portolan_topology::view::Liveness;
 use tokio::time::Instant;
@@ -12,9 +15,10 @@ use tokio::time::Instant;
 use crate::fleet::Build;
 use crate::gossip::key::Key;
 use crate::gossip::state::GossipState;
-use crate::model::{Fact, PolicyStanding, RemoteCluster, RemoteService, Role};
+use crate::model::{Demand, Fact, PolicyStanding, RemoteService, Role};
 use crate::proto;
 use crate::proto::value::Body;
+use crate::remote_state::RemoteCluster;
 
 /// A cluster with the services and demand that it had `before`, and everything else up to date.
 pub(crate) fn cluster(
@@ -42,7 +46,13 @@ pub(crate) fn cluster(
 }
 
 /// Updates the service `id` of `cluster`, and returns whether it differs.
-pub(crate) fn update_service(cluster: &mut RemoteCluster, id: &ServiceId, gossip: &GossipState, now: Instant) -> bool {
+pub(crate) fn update_service(
+    cluster: &mut RemoteCluster,
+    id: &ServiceId,
+    gossip: &GossipState,
+    pool: &mut Pool<RemoteService>,
+    now: Instant,
+) -> bool {
     let before = cluster.services.get(id);
     let zones = gossip.counts(id).map(|(zone, _, counts)| {
         (zone.clone(), zone_state(&counts, before.and_then(|before| before.zones.get(zone)), now))
@@ -56,21 +66,42 @@ pub(crate) fn update_service(cluster: &mut RemoteCluster, id: &ServiceId, gossip
         }),
         _ => None,
     };
-    let service = service.filter(|service| !service.ports.is_empty());
+    let mut service = service.filter(|service| !service.ports.is_empty()).map(Arc::new);
+    service.iter_mut().for_each(|service| pool.share(hash(service), service));
     let differs = before != service.as_ref();
     put(&mut cluster.services, id.clone(), service);
     differs
 }
 
+fn hash(service: &RemoteService) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    (&service.ports, &service.export).hash(&mut hasher);
+    for (zone, Fact { endpoints, capacity, recovering }) in &service.zones {
+        (zone, endpoints.total, endpoints.ready_weight, capacity.map(f64::to_bits), recovering).hash(&mut hasher);
+    }
+    hasher.finish()
+}
+
 /// Updates the demand of `cluster` for the service `id`, and returns whether it differs.
 pub(crate) fn update_demand(cluster: &mut RemoteCluster, id: &ServiceId, gossip: &GossipState) -> bool {
     let demand = gossip.demand(id).filter(|(_, rate)| rate.is_finite());
-    let demand: Vec<_> = demand.map(|(zone, rate)| ((id.clone(), zone.clone()), rate.max(0.0))).collect();
-    let before = cluster.demand.range((id.clone(), None)..).take_while(|((of, _), _)| of == id);
-    let before: Vec<_> = before.map(|(key, rate)| (key.clone(), *rate)).collect();
-    let differs = before != demand;
-    before.iter().for_each(|(key, _)| _ = cluster.demand.remove(key));
-    cluster.demand.extend(demand);
+    replace_rates(&mut cluster.demand, id, demand.map(|(zone, rate)| (zone.clone(), rate.max(0.0))).collect())
+}
+
+/// The demand for one service, by source zone.
+type Rates = Vec<(Option<ZoneName>, f64)>;
+
+pub(crate) fn rates(demand: &Demand, id: &ServiceId) -> Rates {
+    let own = demand.range((id.clone(), None)..).take_while(|((of, _), _)| of == id);
+    own.map(|((_, zone), rate)| (zone.clone(), *rate)).collect()
+}
+
+/// Returns whether the `new` rates differ.
+pub(crate) fn replace_rates(demand: &mut Demand, id: &ServiceId, new: Rates) -> bool {
+    let before = rates(demand, id);
+    let differs = before != new;
+    before.into_iter().for_each(|(zone, _)| _ = demand.remove(&(id.clone(), zone)));
+    demand.extend(new.into_iter().map(|(zone, rate)| ((id.clone(), zone), rate)));
     differs
 }
 

@@ -54,6 +54,10 @@ impl<T: Clone, K: Ord + Clone> Sender<T, K> {
         Receiver::new(self.slot.subscribe(), Some(self.readers.clone()))
     }
 
+    pub(crate) fn snapshot(&self) -> Arc<T> {
+        self.slot.borrow().clone()
+    }
+
     /// Resolves when no receiver is left.
     pub async fn closed(&self) {
         self.slot.closed().await;

@@ -13,12 +13,29 @@ use xxhash_rust::xxh3::xxh3_64;
 const SHARDS: usize = 16;
 /// A smaller shard keeps its unused names, because requests parse and drop the same ones all the time.
 const MIN_SWEEP: usize = 64;
+/// With these, an entry and its reference counts fill one cache line.
+const PREFIX_WORDS: usize = 4;
 
 static TABLE: LazyLock<[Mutex<Shard>; SHARDS]> = LazyLock::new(Default::default);
 
 /// An interned string. The pointer takes one word instead of two, because every plan and index holds many.
 #[derive(Debug, Clone, Eq)]
-pub(crate) struct Text(Arc<Box<str>>);
+pub(crate) struct Text(Arc<Entry>);
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Entry {
+    /// The start of the text, padded with zeros. It decides most comparisons without reading a second allocation.
+    prefix: [u64; PREFIX_WORDS],
+    text: Box<str>,
+}
+
+impl Entry {
+    fn new(text: &str) -> Self {
+        let mut words = [[0; 8]; PREFIX_WORDS];
+        words.as_flattened_mut().iter_mut().zip(text.bytes()).for_each(|(place, byte)| *place = byte);
+        Self { prefix: words.map(u64::from_be_bytes), text: text.into() }
+    }
+}
 
 #[derive(Default)]
 struct Shard {
@@ -45,7 +62,7 @@ impl Shard {
             self.sweep_at = MIN_SWEEP.max(2 * self.texts.len());
             self.texts.shrink_to(self.sweep_at);
         }
-        let new = Text(Arc::new(text.into()));
+        let new = Text(Arc::new(Entry::new(text)));
         self.texts.insert(new.clone());
         new
     }
@@ -56,7 +73,7 @@ impl Deref for Text {
 
     #[inline]
     fn deref(&self) -> &str {
-        &self.0
+        &self.0.text
     }
 }
 
@@ -75,7 +92,7 @@ impl PartialEq for Text {
 
 impl Hash for Text {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        self.0.hash(state);
+        self.0.text.hash(state);
     }
 }
 
@@ -96,6 +113,15 @@ impl PartialOrd for Text {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn texts_sort_as_strings_within_and_beyond_the_prefix() {
+        let ends = ["", "a", "ab", "b", " z"];
+        let texts = Vec::from_iter((0..40).flat_map(|length| ends.map(|end| "a".repeat(length) + end)));
+        for (a, b) in texts.iter().flat_map(|a| texts.iter().map(move |b| (a, b))) {
+            assert_eq!(Text::new(a).cmp(&Text::new(b)), a.cmp(b), "{a}, {b}");
+        }
+    }
 
     #[test]
     fn texts_from_different_threads_are_equal() {

@@ -16,6 +16,8 @@ pub mod ladder;
 pub mod names;
 pub mod plan;
 pub mod policy;
+#[doc(hidden)]
+pub mod pool;
 pub mod service;
 pub mod topology;
 pub mod view;

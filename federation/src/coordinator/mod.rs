@@ -32,6 +32,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
+use crate::compat::RemoteSender;
 use crate::error::StartError;
 use crate::fleet::Build;
 use crate::gossip::node::{Change, GossipContext, Node, Seen};
@@ -39,7 +40,7 @@ use crate::gossip::publish::Published;
 use crate::lists::cache::Lists;
 use crate::lists::subscribe::{Response, Subscriptions};
 use crate::liveness::Round;
-use crate::model::{Demand, Local, Part, Remote, Wanted};
+use crate::model::{Demand, Local, Wanted};
 use crate::net::Net;
 use crate::nodes::frames::Needs;
 use crate::nodes::{Election, Leadership, ReplicaEvent};
@@ -94,7 +95,7 @@ pub(crate) struct Inputs {
 /// The channels on which the coordinator publishes its results.
 #[derive(Default)]
 pub(crate) struct Outputs {
-    remote: tracked::Sender<Remote, Part>,
+    remote: Arc<RemoteSender>,
     pub(crate) hosts: tracked::Sender<crate::addressing::RemoteHosts, ServiceId>,
     /// The published state, for the endpoint list server.
     pub(crate) published: tracked::Sender<Published, ServiceId>,
@@ -143,14 +144,14 @@ impl Coordinator {
         records: Records,
         memory: Memory,
         rng: StdRng,
-    ) -> Result<(Self, tracked::Receiver<Remote, Part>), StartError> {
+    ) -> Result<(Self, Arc<RemoteSender>), StartError> {
         let leadership = Leadership::new(shared.replicas.position(), records.epoch());
         let gossip = records.gossip()?;
         let (events, list_events) = mpsc::channel(8);
         let lists = Lists::load(&records, Subscriptions::new(shared.clone(), events), Instant::now())?;
         let needs = watch::Sender::new(Arc::new(Needs { build: Build::own(), ..Needs::default() }));
         let outputs = Outputs { needs, ..Outputs::default() };
-        let receiver = outputs.remote.subscribe();
+        let remote = outputs.remote.clone();
         let mut coordinator = Self {
             shared,
             net,
@@ -176,7 +177,7 @@ impl Coordinator {
         coordinator.follow_topology();
         coordinator.combine_builds();
         coordinator.update_snapshot();
-        Ok((coordinator, receiver))
+        Ok((coordinator, remote))
     }
 
     /// Runs until it is dropped.

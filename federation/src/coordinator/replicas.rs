@@ -232,8 +232,9 @@ impl Coordinator {
             self.outputs.nacked.send_if_modified(|nacked| std::mem::replace(nacked, total_nacked) != total_nacked);
         if (demand || nacked) && self.role.is_publisher() {
             self.publication.pending = true;
-            let frame = frames::clients(&self.total());
-            self.followers.send_all(&[frame]);
+            if !self.followers.names().is_empty() {
+                self.followers.send_all(&[frames::clients(&self.total())]);
+            }
         }
     }
 

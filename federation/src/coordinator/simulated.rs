@@ -177,7 +177,7 @@ pub(super) fn unconnected(
     });
     let (coordinator, remote) =
         Coordinator::new(shared, Arc::new(TokioNet), Records::new(Arc::new(disk)), memory, rng)?;
-    Ok((coordinator, remote.snapshots()))
+    Ok((coordinator, remote.subscribe_released().snapshots()))
 }
 
 /// A frame's size on the wire, without TCP headers: gRPC adds a 5-byte prefix, and HTTP/2 and TLS add 9 and 22 bytes

@@ -23,6 +23,7 @@ use crate::fixtures;
 use crate::fleet::Fleet;
 use crate::net::TokioNet;
 use crate::peers::{HEARTBEAT, Links};
+use crate::remote_state::Remote;
 use crate::replicas::Replicas;
 use crate::supervisor::Supervisor;
 use crate::tls::Refusals;
@@ -180,7 +181,7 @@ impl Simulation {
         let inputs = Inputs { commands, peers, gossip, nodes, election: watch::channel(election).1 };
         let progress = coordinator.outputs.progress.clone();
         let tasks = vec![shared.supervisor.spawn("coordinator", coordinator.run(inputs))];
-        Replica { shared, remote: remote.snapshots(), nodes: replica_events, progress, tasks }
+        Replica { shared, remote: remote.subscribe().snapshots(), nodes: replica_events, progress, tasks }
     }
 
     /// Starts or restarts a cluster's publisher.

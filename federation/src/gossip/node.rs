@@ -244,7 +244,7 @@ impl Node {
                     .collect::<Vec<_>>()
             })
             .await;
-        changes.iter().filter_map(Change::read).collect()
+        changes.into_iter().filter_map(|change| change.read()).collect()
     }
 
     /// Returns when chitchat has ended by itself: it panics on some malformed messages.

@@ -117,7 +117,7 @@ impl Lists {
         for (port, regions) in lists {
             for (cluster, _) in self.regions.iter().filter(|(_, region)| regions.contains(region)) {
                 received.extend(self.held.get(&(cluster.clone(), port.clone())).map(|entry| {
-                    let list = entry.list.received().map(|list| (list.clone(), entry.version.clone()));
+                    let list = entry.list.received().map(|list| (list.to_list(), entry.version.clone()));
                     ListEvent { cluster: cluster.clone(), port: port.clone(), list }
                 }));
             }
@@ -164,7 +164,7 @@ impl Lists {
         }
         self.subscriptions.update(cluster, lists, |port| {
             let entry = self.held.get(&(cluster.clone(), port.clone()))?;
-            let first = entry.list.list().endpoints.values().flatten().next();
+            let first = entry.list.list().shared.endpoints.values().flatten().next();
             Some((entry.version.clone(), first.map(|endpoint| Family::of(endpoint.address.ip()))))
         });
     }
@@ -184,7 +184,7 @@ impl Lists {
                 Update::Whole(list, version) => Some((list, version)),
                 Update::Patch(patch, version) => {
                     let base = self.held.get(&(cluster.clone(), port.clone())).and_then(|entry| entry.list.received());
-                    let Some(list) = base.and_then(|base| patch.apply(&base.endpoints, &version)) else {
+                    let Some(list) = base.and_then(|base| patch.apply(&base.shared.endpoints, &version)) else {
                         self.subscriptions.renew(&cluster, port);
                         return None;
                     };
@@ -289,7 +289,7 @@ impl Lists {
     /// Updates `snapshot`, which the rest of the control plane sees, and returns the lists that differ.
     pub(crate) fn update_snapshot(&mut self, snapshot: &mut BTreeMap<ListKey, Arc<RemoteList>>) -> Vec<ListKey> {
         let differs = |key: &ListKey| {
-            let list = self.held.get(key).map(|entry| Arc::new(entry.list.snapshot()));
+            let list = self.held.get(key).map(|entry| entry.list.snapshot());
             let differs = snapshot.get(key) != list.as_ref();
             if differs {
                 put(snapshot, key.clone(), list);
@@ -306,7 +306,7 @@ impl Lists {
         let bytes = |key: &ListKey| {
             let entry = self.held.get(key)?;
             let origin = Origin { region: self.regions.get(&key.0).cloned(), cluster: key.0.clone() };
-            let mut resource = resource::encode(&key.1, entry.list.list(), &origin);
+            let mut resource = resource::encode(&key.1, &entry.list.list().to_list(), &origin);
             // Keep the version, which suppresses a resend, only if the stored list is exactly the one received.
             resource.version = if entry.list.is_as_received() { entry.version.clone() } else { String::new() };
             Some(proto::StoredList { format: FORMAT, resource: resource.encode_to_vec().into() }.encode_to_vec())
@@ -323,7 +323,7 @@ impl Lists {
     /// Up to `count` of a cluster's endpoints, at random; ready ones if there are any.
     pub(crate) fn sample(&self, cluster: &ClusterName, count: usize, rng: &mut StdRng) -> Vec<SocketAddr> {
         let lists = self.held.iter().filter(|((of, _), _)| of == cluster).map(|(_, entry)| entry.list.list());
-        let all: Vec<_> = lists.flat_map(|list| list.endpoints.values().flatten()).collect();
+        let all: Vec<_> = lists.flat_map(|list| list.shared.endpoints.values().flatten()).collect();
         let ready = all.iter().filter(|endpoint| endpoint.health == Health::Ready);
         let mut ready: BTreeSet<_> = ready.map(|endpoint| endpoint.address).collect();
         if ready.is_empty() {

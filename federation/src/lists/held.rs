@@ -3,7 +3,7 @@
 //! A list is trusted, whatever its size, if its publisher's source was synced and its stamp matches the gossiped state.
 //! Any other may add endpoints but not remove them. Endpoints removed in bulk stay briefly as a last resort, not ready.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use portolan_topology::service::{Endpoint, EndpointsByZone, Health};
 use tokio::time::Instant;
 
 use super::resource::List;
+use crate::addressing::Hosts;
 use crate::gossip::value::ServiceStamp;
 use crate::model::RemoteList;
 
@@ -32,9 +33,32 @@ pub(crate) struct Gossiped {
 enum Received {
     /// Nothing since this process started.
     Nothing,
-    List(Arc<List>),
+    List(Arc<Kept>),
     /// The list does not exist.
     Absent,
+}
+
+/// A [`List`] whose endpoints the rest of the control plane shares.
+#[derive(Debug, PartialEq)]
+pub(crate) struct Kept {
+    pub(crate) shared: Arc<RemoteList>,
+    pub(crate) stamp: ServiceStamp,
+    pub(crate) hosts: Hosts,
+}
+
+impl Kept {
+    fn new(List { synced, stamp, mut endpoints, hosts }: List) -> Arc<Self> {
+        // The allocator would not move a vector that only shrinks a little.
+        endpoints.values_mut().filter(|it| it.capacity() > it.len()).for_each(|it| *it = it.to_vec());
+        let version = (stamp.version.epoch, stamp.version.sequence);
+        let shared = Arc::new(RemoteList { synced, version, endpoints, last_resort: BTreeSet::new() });
+        Arc::new(Self { shared, stamp, hosts })
+    }
+
+    pub(crate) fn to_list(&self) -> List {
+        let (endpoints, hosts) = (self.shared.endpoints.clone(), self.hosts.clone());
+        List { synced: self.shared.synced, stamp: self.stamp, endpoints, hosts }
+    }
 }
 
 /// One list of another cluster.
@@ -42,7 +66,7 @@ enum Received {
 pub(crate) struct HeldList {
     received: Received,
     /// The list in use.
-    list: Arc<List>,
+    list: Arc<Kept>,
     /// The endpoints that were removed in bulk, and when each expires.
     leaving: BTreeMap<(Option<ZoneName>, Endpoint), Instant>,
 }
@@ -50,19 +74,19 @@ pub(crate) struct HeldList {
 impl HeldList {
     /// A list for which nothing has been received.
     pub(crate) fn new() -> Self {
-        Self { received: Received::Nothing, list: Arc::default(), leaving: BTreeMap::new() }
+        Self { received: Received::Nothing, list: Kept::new(List::default()), leaving: BTreeMap::new() }
     }
 
     /// A list loaded from disk.
     pub(crate) fn stored(list: List) -> Self {
-        Self { list: Arc::new(list), ..Self::new() }
+        Self { list: Kept::new(list), ..Self::new() }
     }
 
     /// The publisher sent `list`.
     pub(crate) fn receive(&mut self, list: List) {
         // A publisher with an older epoch may still be sending over its own connection.
         if list.stamp.version.epoch >= self.list.stamp.version.epoch {
-            self.received = Received::List(Arc::new(list));
+            self.received = Received::List(Kept::new(list));
         }
     }
 
@@ -72,7 +96,7 @@ impl HeldList {
     }
 
     /// The last list received, or the one from disk. `None` if the publisher reported that it does not exist.
-    pub(crate) fn received(&self) -> Option<&List> {
+    pub(crate) fn received(&self) -> Option<&Kept> {
         match &self.received {
             Received::Nothing => Some(&self.list),
             Received::List(list) => Some(list),
@@ -89,14 +113,14 @@ impl HeldList {
         let (list, trusted) = match &self.received {
             Received::Nothing => return changed,
             Received::List(list) => (
-                List::clone(list),
-                list.synced
+                list.to_list(),
+                list.shared.synced
                     && gossiped.stamp.unwrap_or_default().count == list.stamp.count
                     && (gossiped.stamp.map(|stamp| stamp.version) == Some(list.stamp.version)
                         || (gossiped.stamp.is_none() && gossiped.complete)),
             ),
             Received::Absent => {
-                let list = List { endpoints: EndpointsByZone::default(), ..List::clone(&self.list) };
+                let list = List { endpoints: EndpointsByZone::default(), ..self.list.to_list() };
                 (list, gossiped.complete && gossiped.stamp.is_none())
             }
         };
@@ -104,14 +128,14 @@ impl HeldList {
             self.remember_bulk_removal(&list.endpoints, now);
             list.endpoints
         } else {
-            merged(&self.list.endpoints, list.endpoints)
+            merged(&self.list.shared.endpoints, list.endpoints)
         };
         self.leaving.retain(|(zone, leaving), _| !has(&endpoints, zone, leaving));
-        let next = List { endpoints, ..list };
-        changed |= next != *self.list;
+        let next = Kept::new(List { endpoints, ..list });
+        changed |= next != self.list;
         self.list = match &self.received {
-            Received::List(received) if **received == next => received.clone(),
-            _ => Arc::new(next),
+            Received::List(received) if *received == next => received.clone(),
+            _ => next,
         };
         changed
     }
@@ -123,11 +147,11 @@ impl HeldList {
 
     /// Whether no endpoints are left and the publisher has reported that the list does not exist.
     pub(crate) fn is_gone(&self) -> bool {
-        self.received == Received::Absent && self.list.endpoints.is_empty() && self.leaving.is_empty()
+        self.received == Received::Absent && self.list.shared.endpoints.is_empty() && self.leaving.is_empty()
     }
 
     /// The list in use, without last-resort endpoints.
-    pub(crate) fn list(&self) -> &List {
+    pub(crate) fn list(&self) -> &Kept {
         &self.list
     }
 
@@ -137,25 +161,24 @@ impl HeldList {
     }
 
     /// What the rest of the control plane sees.
-    pub(crate) fn snapshot(&self) -> RemoteList {
-        let mut endpoints: BTreeMap<_, _> = self.list.endpoints.clone().into_iter().collect();
+    pub(crate) fn snapshot(&self) -> Arc<RemoteList> {
+        if self.leaving.is_empty() {
+            return self.list.shared.clone();
+        }
+        let mut endpoints: BTreeMap<_, _> = self.list.shared.endpoints.clone().into_iter().collect();
         for (zone, endpoint) in self.leaving.keys() {
             let zone = endpoints.entry(zone.clone()).or_default();
             let at = zone.partition_point(|other| other.address < endpoint.address);
             zone.insert(at, Endpoint { health: Health::NotReady, ..endpoint.clone() });
         }
-        let version = self.list.stamp.version;
-        RemoteList {
-            synced: self.list.synced,
-            version: (version.epoch, version.sequence),
-            endpoints: endpoints.into(),
-            last_resort: self.leaving.keys().map(|(zone, endpoint)| (zone.clone(), endpoint.address)).collect(),
-        }
+        let last_resort = self.leaving.keys().map(|(zone, endpoint)| (zone.clone(), endpoint.address)).collect();
+        Arc::new(RemoteList { endpoints: endpoints.into(), last_resort, ..*self.list.shared })
     }
 
     /// Keeps removed endpoints as a last resort if more than half go at once, which may be unintended.
     fn remember_bulk_removal(&mut self, next: &EndpointsByZone, now: Instant) {
-        let all = || self.list.endpoints.iter().flat_map(|(zone, endpoints)| endpoints.iter().map(move |e| (zone, e)));
+        let all =
+            || self.list.shared.endpoints.iter().flat_map(|(zone, endpoints)| endpoints.iter().map(move |e| (zone, e)));
         let removed: Vec<_> = all()
             .filter(|(zone, endpoint)| !has(next, zone, endpoint))
             .map(|(zone, endpoint)| ((zone.clone(), endpoint.clone()), now + LAST_RESORT))
@@ -298,7 +321,7 @@ mod tests {
         assert!(held.evaluate(counts(9, 1), now));
         assert_eq!(hosts(&held), (vec![2], vec![1]));
         let gone = std::net::SocketAddr::from(([10, 0, 0, 1], 80));
-        assert_eq!(Vec::from_iter(held.snapshot().last_resort), [(None, gone)]);
+        assert_eq!(Vec::from_iter(held.snapshot().last_resort.clone()), [(None, gone)]);
         assert!(held.evaluate(counts(9, 1), now + LAST_RESORT));
         assert!(held.snapshot().last_resort.is_empty());
     }

@@ -25,10 +25,10 @@ use tonic::{Request, Status, Streaming};
 use super::dial::{address, endpoint, error_chain, ping};
 use super::{SILENCE, Shared};
 use crate::fleet;
-use crate::model::Remote;
 use crate::net::{self, Net};
 use crate::proto::TunnelData;
 use crate::proto::peer_client::PeerClient;
+use crate::remote_state::Remote;
 use crate::tls::{self, Credentials, PeerIdentity};
 
 /// The header that names the far end.

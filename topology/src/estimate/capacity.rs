@@ -134,7 +134,9 @@ impl Capacity {
             ..Slot::default()
         };
         (0..new).for_each(|_| slots.push(empty));
-        slots.add(&pending, SECOND);
+        if pending != Slot::default() {
+            slots.add(&pending, SECOND);
+        }
         for measured in [&mut self.learned, &mut self.proven] {
             measured.take_if(|it| now > it.at + EXPIRY || it.generation.is_replaced_by(&destination.endpoints));
         }

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::STEP;
 use super::counts::{Comparison, Counts, Signal, binomial};
 use super::parameters::P;
+use super::second::Second;
 use super::stored::{Stored, by_kind, is_default};
 
 /// A baseline with fewer calls is completed by the prior, which counts for this many.
@@ -94,13 +95,6 @@ struct Excuse {
     until: Duration,
 }
 
-/// The reports of one second from `began`: one of each caller.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
-struct Second {
-    began: Duration,
-    calls: Counts,
-}
-
 /// The calls of one path.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub(super) struct History {
@@ -129,11 +123,11 @@ impl Stored for History {
 
 impl History {
     pub(super) fn add(&mut self, calls: Counts, now: Duration) {
-        if let Some(second) = self.window.back_mut().filter(|it| now + STEP / 2 < it.began + Duration::from_secs(1)) {
-            second.calls += calls;
+        if let Some(second) = self.window.back_mut().filter(|it| now + STEP / 2 < it.began() + Duration::from_secs(1)) {
+            *second = Second::new(second.began(), second.calls() + calls);
             return;
         }
-        self.window.push_back(Second { began: now, calls });
+        self.window.push_back(Second::new(now, calls));
         if self.window.len() > 2 * PERSISTENT && self.baseline.seconds < self.window.len() as f64 {
             self.follow_improvement();
         }
@@ -141,9 +135,9 @@ impl History {
 
     /// Moves old seconds out of the window, and into the baseline if they are `usual`. Ends an excuse that no longer applies.
     pub(super) fn age(&mut self, usual: bool, now: Duration) {
-        while let Some(old) = self.window.pop_front_if(|it| it.began + P.window <= now) {
+        while let Some(old) = self.window.pop_front_if(|it| it.began() + P.window <= now) {
             if usual {
-                self.active().learn(old.calls);
+                self.active().learn(old.calls());
                 self.follow_improvement();
             }
         }
@@ -178,7 +172,7 @@ impl History {
     /// Moves all but the last `seconds` into the baseline.
     pub(super) fn learn_before(&mut self, seconds: usize) {
         let older: Vec<_> = self.window.drain(..self.window.len().saturating_sub(seconds)).collect();
-        older.into_iter().for_each(|old| self.active().learn(old.calls));
+        older.into_iter().for_each(|old| self.active().learn(old.calls()));
     }
 
     pub(super) fn clear(&mut self) {
@@ -203,12 +197,12 @@ impl History {
 
     /// The calls of the last `seconds` that had reports.
     pub(super) fn last(&self, seconds: usize) -> Counts {
-        self.window.iter().rev().take(seconds).map(|it| it.calls).sum()
+        self.window.iter().rev().take(seconds).map(|it| it.calls()).sum()
     }
 
     /// The calls that were reported since `since`, to the second.
     pub(super) fn since(&self, since: Duration) -> Counts {
-        self.window.iter().rev().take_while(|it| it.began >= since).map(|it| it.calls).sum()
+        self.window.iter().rev().take_while(|it| it.began() >= since).map(|it| it.calls()).sum()
     }
 
     pub(super) fn baseline(&self) -> Counts {
@@ -217,7 +211,7 @@ impl History {
 
     /// Everything that was measured before the last `seconds`, completed by `prior` if that is too little.
     pub(super) fn before(&self, seconds: usize, prior: Counts) -> Counts {
-        self.baseline.completed(self.window.iter().rev().skip(seconds).map(|it| it.calls).sum(), prior)
+        self.baseline.completed(self.window.iter().rev().skip(seconds).map(|it| it.calls()).sum(), prior)
     }
 
     /// Finds the second since which calls differ most clearly from all before, if they are worse and still are. An `ongoing`
@@ -230,14 +224,14 @@ impl History {
         let (baseline, mut earlier) = (self.excuse.as_ref().map_or(self.baseline, |it| it.baseline), Counts::default());
         let before = self.window.iter().map(|it| {
             let before = baseline.completed(earlier, prior);
-            earlier += it.calls;
+            earlier += it.calls();
             before
         });
         let before: Vec<Counts> = before.collect();
         let strongest = |signal: Signal| {
             let mut calls = Counts::default();
             let suffixes = self.window.iter().zip(&before).rev().zip(1..).filter_map(|((second, before), seconds)| {
-                calls += second.calls;
+                calls += second.calls();
                 let symptom = Symptom { calls, seconds, comparison: calls.against(*before, signal) };
                 let holds = || match signal {
                     Signal::Errors => symptom.shows_in(current) > if ongoing { -P.decision } else { 0.0 },
@@ -265,8 +259,8 @@ impl History {
         let usual = symptom.comparison.reference;
         let rise = before.duration().clamp(P.latency_ratio * usual, P.latency_ratio.powi(2) * usual);
         let slow = self.window.iter().rev().take(PERSISTENT).filter(|it| {
-            let (open, issued) = it.calls.of(Signal::Latency);
-            open >= issued * usual + IN_PROGRESS_GAP.max(issued * rise).max(P.hint * it.calls.held.sqrt())
+            let (open, issued) = it.calls().of(Signal::Latency);
+            open >= issued * usual + IN_PROGRESS_GAP.max(issued * rise).max(P.hint * it.calls().held.sqrt())
         });
         let longer = symptom.calls.duration() - before.duration() >= symptom.comparison.excess() / 2.0;
         symptom.seconds >= PERSISTENT && (ongoing || longer) && slow.count() >= if ongoing { 1 } else { PERSISTENT - 1 }

@@ -17,6 +17,7 @@ mod path;
 mod reach;
 mod recovery;
 pub mod replay;
+mod second;
 mod slots;
 mod source;
 mod split;
@@ -147,6 +148,12 @@ impl Estimator {
     #[must_use]
     pub fn is_blank(&self) -> bool {
         self.capacities.is_empty() && self.sources.values().all(Paths::is_blank)
+    }
+
+    /// The destinations that it has state for, possibly repeated. A step needs only these and the ones with a share.
+    #[doc(hidden)]
+    pub fn destinations(&self) -> impl Iterator<Item = &Locality> {
+        self.capacities.keys().chain(self.sources.values().flat_map(|source| source.paths.keys()))
     }
 
     fn all_paths(&self) -> impl Iterator<Item = (&Locality, &Locality, &path::Path)> {

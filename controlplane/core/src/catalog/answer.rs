@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use portolan_topology::flat_map::FlatMap;
 use portolan_topology::names::Locality;
-use portolan_topology::plan::Plan;
 use portolan_topology::policy::model::Effective;
-use portolan_topology::service::Endpoint;
 
+use super::endpoints::Endpoints;
 use super::served::{is_sharded, is_usable};
+use super::shared_plan::SharedPlan;
 
 /// The current answer to a query.
 #[derive(Debug, Clone, PartialEq)]
@@ -29,9 +29,9 @@ pub struct ServedService {
     /// The port's number.
     pub port: u16,
     /// The plan that is served, with ramps applied.
-    pub plan: Plan,
+    pub plan: SharedPlan,
     /// The endpoints of each locality in the plan, sorted by address. An address appears in only one locality.
-    pub endpoints: Arc<FlatMap<Locality, Arc<Vec<Endpoint>>>>,
+    pub endpoints: Arc<FlatMap<Locality, Endpoints>>,
     /// The policy in effect.
     pub policy: Arc<Effective>,
     /// The endpoints that are served but not yet warm.
@@ -64,12 +64,12 @@ impl ServedService {
     /// Whether it has an endpoint that may take traffic.
     #[must_use]
     pub fn is_usable(&self) -> bool {
-        is_usable(&self.plan, |locality| self.endpoints.get(locality))
+        is_usable(&self.plan, |locality| self.endpoints.get(locality).map(|it| &it[..]))
     }
 
     /// Whether any endpoint has a shard.
     #[must_use]
     pub fn is_sharded(&self) -> bool {
-        is_sharded(self.endpoints.values())
+        is_sharded(self.endpoints.values().map(|it| &it[..]))
     }
 }

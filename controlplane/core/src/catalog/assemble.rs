@@ -6,7 +6,8 @@ use std::net::SocketAddr;
 use std::num::NonZeroU32;
 
 use super::answer::Warming;
-use portolan_federation::model::{Fact, RemoteCluster};
+use portolan_federation::model::Fact;
+use portolan_federation::remote_state::RemoteCluster;
 use portolan_topology::names::{ClusterName, Locality, RegionName, ServicePort, ZoneName};
 use portolan_topology::service::{Endpoint, EndpointCounts, EndpointsByZone, Health, Port};
 use portolan_topology::topology::Cluster;
@@ -290,7 +291,8 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
-    use portolan_federation::model::{Remote, RemoteList, RemoteService};
+    use portolan_federation::model::{RemoteList, RemoteService};
+    use portolan_federation::remote_state::Remote;
     use portolan_topology::policy::{ActiveDrain, EffectivePolicy};
     use portolan_topology::topology::FullTopology;
 
@@ -319,7 +321,7 @@ spec:
         let endpoints = EndpointCounts { total: 2, ready: 1, draining: 0, ready_weight: 1 };
         let cluster = |(name, zone): &(&str, &str)| {
             let zones = [(Some(zone.parse().unwrap()), Fact { endpoints, ..Fact::default() })].into();
-            let service = RemoteService { ports: ports.to_vec(), zones, export: None };
+            let service = Arc::new(RemoteService { ports: ports.to_vec(), zones, export: None });
             let remote = RemoteCluster {
                 name: name.parse().unwrap(),
                 liveness: Liveness::Fresh,
@@ -363,7 +365,7 @@ spec:
             let mut clusters = inputs.remote.clusters.clone();
             let services = clusters.values_mut().flat_map(|cluster| Arc::make_mut(cluster).services.values_mut());
             services
-                .flat_map(|service| service.zones.values_mut())
+                .flat_map(|service| Arc::make_mut(service).zones.values_mut())
                 .for_each(|gossip| gossip.endpoints.ready = gossiped_ready);
             let listed = vec![ready("10.1.0.1:8090"), ready("10.1.0.2:8090")];
             let endpoints = [(Some("e1".parse().unwrap()), listed)].into();

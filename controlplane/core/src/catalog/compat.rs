@@ -8,7 +8,9 @@ use jiff::Timestamp;
 use portolan_federation::disk::Disk;
 use portolan_federation::model::Remote;
 use portolan_federation::net::Net;
-use portolan_topology::names::ClusterName;
+use portolan_federation::remote_state;
+use portolan_topology::changes::Selection;
+use portolan_topology::names::{ClusterName, ServiceId};
 use portolan_topology::plan::Plan;
 use portolan_topology::policy::{EffectivePolicy, PolicySet};
 use portolan_topology::service::LocalServices;
@@ -55,13 +57,14 @@ pub struct Streams {
 }
 
 impl Inputs {
-    fn without_policy(&self) -> model::Inputs {
+    /// The inputs in the model, with only `service` in the remote state.
+    fn without_policy(&self, service: &ServiceId) -> model::Inputs {
         let Self { cluster, topology, local, remote, demand, gateways, .. } = self.clone();
         model::Inputs {
             cluster,
             topology: Arc::new(topology.into()),
             local,
-            remote,
+            remote: Arc::new(remote_state::Remote::from_released(&remote, &Selection::from_iter([service.clone()]))),
             policy: None,
             demand,
             gateways,
@@ -74,12 +77,12 @@ impl Inputs {
 /// Both use the state known to this control plane.
 #[must_use]
 pub fn intended(inputs: &Inputs, key: &PlanKey, policy: &EffectivePolicy) -> (Plan, ServiceView) {
-    model::intended(&inputs.without_policy(), key, &policy.clone().into())
+    model::intended(&inputs.without_policy(&key.service), key, &policy.clone().into())
 }
 
 /// The name of `key`'s port in the nearest cluster that has it: the local cluster first, then the others by name.
 pub fn port_name<'a>(inputs: &'a Inputs, key: &PlanKey) -> Option<&'a str> {
-    let name = model::port_name(&inputs.without_policy(), key)?.to_owned();
+    let name = model::port_name(&inputs.without_policy(&key.service), key)?.to_owned();
     // The result must borrow from `inputs`, not from its copy.
     let local = inputs.local.services.get(&key.service).map(|service| &service.ports);
     let remote = inputs.remote.clusters.values().filter_map(|cluster| Some(&cluster.services.get(&key.service)?.ports));
@@ -87,21 +90,35 @@ pub fn port_name<'a>(inputs: &'a Inputs, key: &PlanKey) -> Option<&'a str> {
 }
 
 impl Streams {
-    /// The streams in the model, and a future that forwards later policy changes.
+    /// The streams in the model, and a future that forwards later changes.
     fn into_model(self) -> (model::Streams, impl Future<Output = ()>) {
-        let Self { topology, local, remote, policy: mut released, demand } = self;
-        let convert = |set: &Option<Arc<PolicySet>>| set.as_ref().map(|set| Arc::new(set.to_model()));
-        let (sender, mut policy) = watch::channel(convert(&released.borrow_and_update()));
-        // The catalog may have been created from an earlier value.
-        policy.mark_changed();
-        let forward = async move {
-            while released.changed().await.is_ok() {
-                sender.send_replace(convert(&released.borrow_and_update()));
-            }
-            std::future::pending().await
+        let Self { topology, local, remote, policy, demand } = self;
+        let (policy, forward_policy) = converted(policy, |set| set.as_ref().map(|set| Arc::new(set.to_model())));
+        let (remote, forward_remote) =
+            converted(remote, |remote| Arc::new(remote_state::Remote::from_released(remote, &Selection::all())));
+        let forward = async {
+            tokio::join!(forward_policy, forward_remote);
         };
         (model::Streams { topology, full_topology: None, local, remote, policy, demand }, forward)
     }
+}
+
+/// A stream of converted values, and a future that feeds it and never returns.
+fn converted<R, M>(
+    mut released: watch::Receiver<R>,
+    convert: impl Fn(&R) -> M,
+) -> (watch::Receiver<M>, impl Future<Output = ()>) {
+    let (sender, mut receiver) = watch::channel(convert(&released.borrow_and_update()));
+    // The catalog may have been created from an earlier value.
+    receiver.mark_changed();
+    let forward = async move {
+        while released.changed().await.is_ok() {
+            let value = convert(&released.borrow_and_update());
+            sender.send_replace(value);
+        }
+        std::future::pending().await
+    };
+    (receiver, forward)
 }
 
 impl LiveCatalog {
@@ -135,7 +152,7 @@ impl LiveCatalog {
             cluster,
             topology: topology.base.clone(),
             local,
-            remote,
+            remote: Arc::new(remote.released()),
             policy: policy.map(|set| Arc::new(set.released())),
             demand,
             gateways,
@@ -151,8 +168,8 @@ impl ServedService {
         let Self { port, plan, endpoints, policy } = self.clone();
         model::ServedService {
             port,
-            plan,
-            endpoints: Arc::new(endpoints.into()),
+            plan: plan.into(),
+            endpoints: Arc::new(endpoints.into_iter().map(|(locality, list)| (locality, list.into())).collect()),
             policy: Arc::new(Arc::unwrap_or_clone(policy).into()),
             warming: [].into(),
         }
@@ -181,8 +198,11 @@ impl model::Served {
                 let model::ServedService { port, plan, endpoints, policy, .. } = (**service).clone();
                 Served::Present(Arc::new(ServedService {
                     port,
-                    plan,
-                    endpoints: Arc::unwrap_or_clone(endpoints).into_iter().collect(),
+                    plan: plan.to_plan(),
+                    endpoints: endpoints
+                        .iter()
+                        .map(|(locality, it)| (locality.clone(), Arc::new(it.to_vec())))
+                        .collect(),
                     policy: Arc::new(policy.base.clone()),
                 }))
             }

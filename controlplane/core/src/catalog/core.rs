@@ -19,7 +19,9 @@ use std::time::Duration;
 use portolan_topology::changes::Selection;
 use portolan_topology::flat_map::FlatMap;
 use portolan_topology::names::ServiceId;
+use portolan_topology::plan::Plan;
 use portolan_topology::policy::model::Effective;
+use portolan_topology::pool::Pool;
 
 pub use self::inspect::{Explanation, Listed, intended};
 pub(super) use self::keys::Key;
@@ -35,6 +37,7 @@ use super::inputs::{Inputs, Seen};
 use super::observer::Observer;
 use super::planner::Planner;
 use super::plans::Plans;
+use super::ramp::Entries;
 use super::resolve::{FIRST_ANSWER, SETTLE, lacks_policy, revision};
 use super::schedule;
 
@@ -62,6 +65,8 @@ pub(super) struct Core {
     remembered: HashMap<Key, Remembered>,
     /// The policy of the service that was planned last, for the next one to share.
     last_policy: Arc<Effective>,
+    shared_plans: Pool<Plan>,
+    shared_entries: Pool<Entries>,
     backlog: Backlog,
     seen: Seen,
     rotation: Rotation,
@@ -99,6 +104,8 @@ impl Core {
                 })
                 .collect(),
             last_policy: Arc::default(),
+            shared_plans: Pool::default(),
+            shared_entries: Pool::default(),
             backlog: Backlog::default(),
             rotation: Rotation::default(),
             repairs: 0,

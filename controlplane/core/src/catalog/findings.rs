@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use portolan_topology::feedback::{Estimate, Feedback, Limit, Mode, Modes};
+use portolan_topology::flat_map::FlatMap;
 use portolan_topology::names::{ClusterName, Locality, ServiceId, ZoneName};
 use portolan_topology::policy::ModeDefaults;
 use portolan_topology::view::Liveness;
@@ -53,7 +54,7 @@ pub struct Controls {
 
 /// The findings of all clusters, including this one. Clones share them, and a change then copies only pointers.
 #[derive(Debug, Clone, Default)]
-pub struct AllFindings(Arc<BTreeMap<ServiceId, Arc<BTreeMap<ClusterName, Findings>>>>);
+pub struct AllFindings(Arc<BTreeMap<ServiceId, Arc<FlatMap<ClusterName, Findings>>>>);
 
 impl AllFindings {
     /// Replaces a cluster's findings, and returns whether they differ.
@@ -63,7 +64,8 @@ impl AllFindings {
         let before = clusters.remove(&cluster).unwrap_or_default();
         let differs = before != findings;
         if findings != Findings::default() {
-            clusters.insert(cluster, findings);
+            // Unlike a parsed or collected vector, a clone has no spare capacity.
+            clusters.insert(cluster, findings.clone());
         } else if clusters.is_empty() {
             services.remove(service);
         }

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use portolan_federation::model::{Part, Remote, RemoteCluster, RemoteList};
+use portolan_federation::model::{Part, RemoteList};
+use portolan_federation::remote_state::{Remote, RemoteCluster};
 use portolan_topology::changes::{Change, Selection, changes, differing, put};
 use portolan_topology::names::{ClusterName, ServiceId, ServicePort, ZoneName};
 use portolan_topology::policy::model::PolicySet;

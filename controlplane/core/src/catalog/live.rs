@@ -3,15 +3,15 @@
 //! Readers hold the lock only to take a snapshot, or an excerpt of one service, and compute without it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use portolan_federation::disk::Disk;
-use portolan_federation::model::{Part, Remote, Wanted};
+use portolan_federation::model::{Part, Wanted};
 use portolan_federation::net::Net;
+use portolan_federation::remote_state::Remote;
 use portolan_federation::tracked;
 use portolan_topology::changes::Selection;
 use portolan_topology::names::{ClusterName, Locality, ServiceId, ServicePort};
@@ -70,10 +70,9 @@ impl Streams {
 pub struct LiveCatalog {
     cluster: ClusterName,
     core: Mutex<Core>,
-    /// The remote state. The core holds it only while [`Locked`] or during a step, and holds `no_remote` otherwise.
-    remote: watch::Receiver<Arc<Remote>>,
+    /// What the core holds instead of the remote state between steps and reads.
     no_remote: Arc<Remote>,
-    /// The same state with its changes. Each step reads both together, so no plan uses a change that the core has not seen.
+    /// The remote state with its changes. Each step reads both together, so no plan uses a change that the core has not seen.
     remote_changes: Mutex<tracked::Receiver<Remote, Part>>,
     clock: Clock,
     /// The local services from before a restart, kept until the source has synced.
@@ -83,34 +82,6 @@ pub struct LiveCatalog {
     /// Wakes the writer when persisted state may have changed.
     unsaved: Notify,
     disk: Arc<dyn Disk>,
-}
-
-/// The locked core, with the remote state borrowed. That state is too large to copy, and keeping a snapshot would force
-/// the federation to copy it on every change. The federation's next change blocks until this guard is dropped.
-struct Locked<'a> {
-    core: MutexGuard<'a, Core>,
-    no_remote: &'a Arc<Remote>,
-    _remote: watch::Ref<'a, Arc<Remote>>,
-}
-
-impl Deref for Locked<'_> {
-    type Target = Core;
-
-    fn deref(&self) -> &Core {
-        &self.core
-    }
-}
-
-impl DerefMut for Locked<'_> {
-    fn deref_mut(&mut self) -> &mut Core {
-        &mut self.core
-    }
-}
-
-impl Drop for Locked<'_> {
-    fn drop(&mut self) {
-        self.core.planner.inputs.remote = self.no_remote.clone();
-    }
 }
 
 /// A monotonic clock: the wall time at startup plus the time elapsed on tokio's clock.
@@ -158,7 +129,6 @@ impl LiveCatalog {
         Arc::new(Self {
             cluster,
             core,
-            remote: streams.remote.clone(),
             no_remote: Arc::default(),
             remote_changes: Mutex::new(streams.remote.clone().into()),
             clock,
@@ -179,7 +149,7 @@ impl LiveCatalog {
     #[must_use]
     pub fn explain(&self, query: &Query) -> Option<Explanation> {
         let now = self.clock.now();
-        let excerpt = self.lock().excerpt_for(query.clone(), now)?;
+        let excerpt = self.read(|core| core.excerpt_for(query.clone(), now))?;
         excerpt.explain(query, now)
     }
 
@@ -187,7 +157,7 @@ impl LiveCatalog {
     #[must_use]
     pub fn endpoints(&self, query: &Query) -> Option<Listed> {
         let now = self.clock.now();
-        let excerpt = self.lock().excerpt_for(query.clone(), now)?;
+        let excerpt = self.read(|core| core.excerpt_for(query.clone(), now))?;
         excerpt.endpoints(query, now)
     }
 
@@ -220,14 +190,14 @@ impl LiveCatalog {
     #[must_use]
     #[doc(hidden)]
     pub fn snapshot(&self) -> Inputs {
-        self.lock().inputs().clone()
+        self.read(|core| core.inputs().clone())
     }
 
     /// Like [`LiveCatalog::snapshot`], with only `service` in the remote state, so that no cluster is copied.
     #[must_use]
     #[doc(hidden)]
     pub fn snapshot_of(&self, service: &ServiceId) -> Inputs {
-        self.lock().inputs_of(&[service])
+        self.read(|core| core.inputs_of(&[service]))
     }
 
     /// Replaces the findings of clusters, and replans the services whose findings changed.
@@ -254,26 +224,26 @@ impl LiveCatalog {
     /// The subscriptions of each service that was planned, or lost a subscriber, since the last call.
     #[doc(hidden)]
     pub fn take_planned(&self) -> Vec<(ServiceId, Vec<Subscription>)> {
-        self.lock().take_planned(self.clock.now())
+        self.read(|core| core.take_planned(self.clock.now()))
     }
 
     /// The number of the port that `query` names.
     #[doc(hidden)]
     pub fn port_of(&self, query: &Query) -> Option<u16> {
-        self.lock().port_of(query, self.clock.now())
+        self.read(|core| core.port_of(query, self.clock.now()))
     }
 
     /// The requests per second that other clusters are planned to send to each locality of `key`'s port.
     #[doc(hidden)]
     pub fn remote_loads(&self, key: &PlanKey) -> BTreeMap<Locality, f64> {
-        self.lock().planner.remote_loads(key, self.clock.now())
+        self.read(|core| core.planner.remote_loads(key, self.clock.now()))
     }
 
     /// The figures behind the plan of `key`.
     #[doc(hidden)]
     pub fn basis(&self, key: &PlanKey) -> Basis {
         let now = self.clock.now();
-        let excerpt = self.lock().excerpt(key.clone(), now);
+        let excerpt = self.read(|core| core.excerpt(key.clone(), now));
         excerpt.basis(key, now)
     }
 
@@ -294,13 +264,13 @@ impl LiveCatalog {
     /// `read` must not pass over all services.
     #[doc(hidden)]
     pub fn with_inputs<R>(&self, read: impl FnOnce(&Inputs) -> R) -> R {
-        read(self.lock().inputs())
+        self.read(|core| read(core.inputs()))
     }
 
     /// A snapshot of everything that plans are made from, and the catalog's time.
     #[doc(hidden)]
     pub fn planner(&self) -> (Planner, Duration) {
-        (self.lock().planner.clone(), self.clock.now())
+        (self.read(|core| core.planner.clone()), self.clock.now())
     }
 
     /// Reports every change of what is served to `observer`.
@@ -309,10 +279,16 @@ impl LiveCatalog {
         self.core.lock().observers.push(observer);
     }
 
-    fn lock(&self) -> Locked<'_> {
-        let (mut core, remote) = (self.core.lock(), self.remote.borrow());
+    /// Locks the core and lends it the remote state. That state is too large to copy, and keeping a snapshot would force
+    /// the federation to copy it on every change. The federation's next change waits until `read` returns.
+    fn read<R>(&self, read: impl FnOnce(&mut Core) -> R) -> R {
+        let mut core = self.core.lock();
+        let remote = self.remote_changes.lock().snapshots();
+        let remote = remote.borrow();
         core.planner.inputs.remote = remote.clone();
-        Locked { core, no_remote: &self.no_remote, _remote: remote }
+        let result = read(&mut core);
+        core.planner.inputs.remote = self.no_remote.clone();
+        result
     }
 
     /// Runs a `step` that may plan, and reports the planning time to the observers.
@@ -453,11 +429,10 @@ impl LiveCatalog {
     /// The plan that is or would be served for `call`, without subscribing to it.
     #[doc(hidden)]
     pub fn preview(&self, call: &Call) -> Served {
-        let (core, now) = (self.lock(), self.clock.now());
+        let now = self.clock.now();
         // A name that does not resolve needs no plan.
-        let Some(excerpt) = core.excerpt_for(call.clone(), now) else { return core.preview(call, now) };
-        drop(core);
-        excerpt.preview(call, now)
+        let excerpt = |core: &mut Core| core.excerpt_for(call.clone(), now).ok_or_else(|| core.preview(call, now));
+        self.read(excerpt).map_or_else(|unresolved| unresolved, |excerpt| excerpt.preview(call, now))
     }
 
     /// Whether some client dials the federated name of `service`.

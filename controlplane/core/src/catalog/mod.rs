@@ -15,6 +15,7 @@ mod crossing;
 #[doc(hidden)]
 pub mod details;
 mod distinct;
+mod endpoints;
 #[doc(hidden)]
 pub mod exports;
 #[doc(hidden)]
@@ -39,6 +40,7 @@ mod restart_tests;
 mod saver;
 mod schedule;
 pub mod served;
+mod shared_plan;
 mod standby_set;
 mod terminating;
 #[cfg(test)]
@@ -68,8 +70,10 @@ pub mod model {
     pub use super::answer::{Served, ServedService, Warming};
     pub use super::compat::Answers;
     pub use super::core::intended;
+    pub use super::endpoints::Endpoints;
     pub use super::inputs::Inputs;
     pub use super::live::Streams;
     pub use super::policies::Index as PolicyIndex;
     pub use super::resolve::port_name;
+    pub use super::shared_plan::SharedPlan;
 }

@@ -9,12 +9,13 @@ use portolan_federation::model::Wanted;
 use portolan_topology::changes::Selection;
 use portolan_topology::names::{ClusterName, Locality, RegionName, ServiceId, ServicePort};
 use portolan_topology::plan::{Paced, Plan};
+use portolan_topology::pool::Pool;
 use tokio::sync::watch;
 
 use super::core::Key;
 use super::distinct::Duplicate;
 use super::model::ServedService;
-use super::ramp::Ramp;
+use super::ramp::{Entries, Ramp};
 use super::served::NameScope;
 use super::standby_set;
 
@@ -47,7 +48,7 @@ impl Planned<Paced> {
     }
 
     /// The form in which it is stored.
-    pub(super) fn compact(self) -> Planned {
+    pub(super) fn compact(self, pool: &mut Pool<Entries>) -> Planned {
         let Self {
             target,
             paced,
@@ -60,7 +61,8 @@ impl Planned<Paced> {
             other_ports,
             unanswered,
         } = self;
-        let paced = Ramp::new(paced, Some(served.clone()));
+        let mut paced = Ramp::new(paced, Some(served.clone()));
+        paced.share(target, pool);
         Planned { target, paced, wake, served, duplicates, waiting, regions, further_regions, other_ports, unanswered }
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use portolan_topology::plan::{Paced, PlannedLocality};
+use portolan_topology::pool::Pool;
 use serde::{Deserialize, Serialize};
 
 use super::model::ServedService;
@@ -11,20 +12,17 @@ use super::model::ServedService;
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(from = "Paced", into = "Paced")]
 pub(super) struct Ramp {
-    own: Arc<Own>,
+    /// Without the plan's priorities.
+    paced: Arc<Paced>,
+    entries: Arc<Entries>,
     served: Option<Arc<ServedService>>,
 }
 
-#[derive(Debug)]
-struct Own {
-    /// Without the plan's priorities.
-    paced: Paced,
-    entries: Box<[Entry]>,
-}
+pub(super) type Entries = Box<[Entry]>;
 
 /// One locality of the plan.
-#[derive(Debug)]
-enum Entry {
+#[derive(Debug, PartialEq)]
+pub(super) enum Entry {
     /// With its position in the served plan.
     Served {
         priority: u32,
@@ -52,13 +50,17 @@ impl Ramp {
         });
         let entries = entries.collect();
         drop(listed);
-        Self { own: Arc::new(Own { paced, entries }), served }
+        Self { paced: Arc::new(paced), entries: Arc::new(entries), served }
+    }
+
+    pub(super) fn share(&mut self, hash: u64, pool: &mut Pool<Entries>) {
+        pool.share(hash, &mut self.entries);
     }
 
     /// The localities of the plan, each with its priority.
     pub(super) fn localities(&self) -> impl Iterator<Item = (usize, &PlannedLocality)> {
         let mut listed = (0..).zip(localities(self.served.as_ref()));
-        self.own.entries.iter().filter_map(move |entry| match entry {
+        self.entries.iter().filter_map(move |entry| match entry {
             Entry::Served { priority, position } => {
                 listed.find(|(at, _)| at == position).map(|(_, planned)| (*priority as usize, planned))
             }
@@ -67,7 +69,7 @@ impl Ramp {
     }
 
     pub(super) fn paced(&self) -> Paced {
-        let mut paced = self.own.paced.clone();
+        let mut paced = Paced::clone(&self.paced);
         let priorities = &mut paced.plan.priorities;
         for (priority, planned) in self.localities() {
             priorities.resize_with(priority + 1, Vec::new);
@@ -91,7 +93,7 @@ impl From<Ramp> for Paced {
 
 impl PartialEq for Ramp {
     fn eq(&self, other: &Self) -> bool {
-        self.own.paced == other.own.paced && self.localities().eq(other.localities())
+        self.paced == other.paced && self.localities().eq(other.localities())
     }
 }
 
@@ -116,7 +118,7 @@ mod tests {
         Arc::make_mut(&mut service).plan.priorities = vec![vec![PlannedLocality { share: 0.5, ..a }, b], vec![d]];
 
         let ramp = Ramp::new(paced.clone(), Some(service));
-        assert_eq!(ramp.own.entries.iter().filter(|entry| matches!(entry, Entry::Served { .. })).count(), 2);
+        assert_eq!(ramp.entries.iter().filter(|entry| matches!(entry, Entry::Served { .. })).count(), 2);
         assert_eq!(ramp.paced(), paced);
         assert_eq!(serde_json::to_string(&ramp).unwrap(), serde_json::to_string(&paced).unwrap());
     }

@@ -73,25 +73,23 @@ impl ServedService {
     /// Whether it has an endpoint that may take traffic.
     #[must_use]
     pub fn is_usable(&self) -> bool {
-        is_usable(&self.plan, |locality| self.endpoints.get(locality))
+        is_usable(&self.plan, |locality| self.endpoints.get(locality).map(|it| &it[..]))
     }
 
     /// Whether any endpoint has a shard.
     #[must_use]
     pub fn is_sharded(&self) -> bool {
-        is_sharded(self.endpoints.values())
+        is_sharded(self.endpoints.values().map(|it| &it[..]))
     }
 }
 
-type List = Arc<Vec<Endpoint>>;
-
-pub(super) fn is_usable<'a>(plan: &Plan, list: impl Fn(&Locality) -> Option<&'a List>) -> bool {
+pub(super) fn is_usable<'a>(plan: &Plan, list: impl Fn(&Locality) -> Option<&'a [Endpoint]>) -> bool {
     let healthy = plan.priorities.iter().flatten().filter(|planned| !planned.unhealthy);
     let mut listed = healthy.filter_map(|planned| list(&planned.locality));
     listed.any(|endpoints| endpoints.iter().any(|endpoint| endpoint.health == Health::Ready))
 }
 
-pub(super) fn is_sharded<'a>(mut lists: impl Iterator<Item = &'a List>) -> bool {
+pub(super) fn is_sharded<'a>(mut lists: impl Iterator<Item = &'a [Endpoint]>) -> bool {
     lists.any(|endpoints| endpoints.iter().any(|endpoint| endpoint.shard.is_some()))
 }
 

@@ -275,7 +275,8 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
-    use portolan_federation::model::{PolicyStanding, Remote, RemoteCluster, Role};
+    use portolan_federation::model::{PolicyStanding, Role};
+    use portolan_federation::remote_state::{Remote, RemoteCluster};
     use portolan_topology::topology::FullTopology;
     use serde_json::json;
 

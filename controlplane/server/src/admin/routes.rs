@@ -71,7 +71,7 @@ pub(super) fn explain(catalog: &LiveCatalog, query: &Query, routes: &[&ServiceRo
         let backend = |Part { leg, weight, served }| BackendShown {
             share: f64::from(weight) / sum,
             stay_within: if let Served::Present(it) = &served { it.policy.describe_stay(&query.client) } else { None },
-            plan: if let Served::Present(served) = served { Some(served.plan.clone()) } else { None },
+            plan: if let Served::Present(served) = served { Some(served.plan.to_plan()) } else { None },
             cluster_local: leg.as_ref().is_some_and(|leg| leg.query.scope == NameScope::Cluster),
             follows: leg.and_then(|leg| leg.routed?.stable),
         };

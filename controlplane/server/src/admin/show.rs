@@ -8,8 +8,9 @@ use portolan_core::catalog::usage::Usages;
 use portolan_core::catalog::{Basis, PlanKey, notes};
 use portolan_federation::clock;
 use portolan_federation::fleet::Fleet;
-use portolan_federation::model::{PolicyStanding, RemoteCluster, Role, Unreachable};
+use portolan_federation::model::{PolicyStanding, Role, Unreachable};
 use portolan_federation::policy::Progress;
+use portolan_federation::remote_state::RemoteCluster;
 use portolan_federation::tls::CertificateStatus;
 use portolan_topology::names::{ClusterName, ServiceId};
 use portolan_topology::service::{EndpointCounts, LocalService, Port};
@@ -435,7 +436,9 @@ mod tests {
         for service in Arc::make_mut(&mut inputs.local).services.values_mut() {
             Arc::make_mut(service).capacity = NonZeroU32::new(200);
         }
-        for zone_state in remote(&mut inputs).services.values_mut().flat_map(|service| service.zones.values_mut()) {
+        for zone_state in
+            remote(&mut inputs).services.values_mut().flat_map(|it| std::sync::Arc::make_mut(it).zones.values_mut())
+        {
             zone_state.capacity = Some(200.0);
         }
         assert_eq!(shown(&inputs), [Some(25), Some(25)]);

@@ -107,7 +107,7 @@ struct Recorder {
 impl Recorder {
     async fn run(mut self, inputs: Inputs, shutdown: CancellationToken) {
         let Inputs { federation, mut topology, mut overrides, mut paths, nacks, .. } = inputs;
-        let (mut remote, mut fleet) = (federation.remote(), federation.fleet());
+        let (mut remote, mut fleet) = (federation.remote_state().snapshots(), federation.fleet());
         let mut policy = federation.policy().group_policy();
         let mut applied = policy.borrow().clone();
         let (mut active, mut hash) = (overrides.borrow().clone(), topology.borrow().short_hash());

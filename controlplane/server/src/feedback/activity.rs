@@ -1,11 +1,10 @@
 //! What a service port needs only while its estimator runs: its calls, and its destinations in the estimator's form. Pure.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use portolan_core::catalog::model::ServedService;
-use portolan_topology::estimate::{Destination, Destinations};
+use portolan_core::catalog::model::{Endpoints, ServedService};
+use portolan_topology::estimate::{Destination, Destinations, Estimator};
 use portolan_topology::flat_map::FlatMap;
 use portolan_topology::names::Locality;
 use portolan_topology::plan::{PlannedLocality, Route};
@@ -22,14 +21,14 @@ const RATE_OVER: Duration = Duration::from_secs(5);
 pub(super) type Plans = FlatMap<Locality, Arc<ServedService>>;
 
 /// Each destination of `plans` with its endpoints. A destination that several sources have is repeated.
-pub(super) fn listed(plans: &Plans) -> impl Iterator<Item = (&PlannedLocality, &Arc<Vec<Endpoint>>)> {
+pub(super) fn listed(plans: &Plans) -> impl Iterator<Item = (&PlannedLocality, &Endpoints)> {
     plans.values().flat_map(|served| {
         let planned = served.plan.priorities.iter().flatten();
         planned.filter_map(|planned| Some((planned, served.endpoints.get(&planned.locality)?)))
     })
 }
 
-pub(super) fn endpoints<'a>(plans: &'a Plans, destination: &Locality) -> Option<&'a Arc<Vec<Endpoint>>> {
+pub(super) fn endpoints<'a>(plans: &'a Plans, destination: &Locality) -> Option<&'a Endpoints> {
     plans.values().find_map(|served| served.endpoints.get(destination))
 }
 
@@ -39,6 +38,7 @@ pub(super) fn ready(endpoints: &[Endpoint]) -> impl Iterator<Item = &Endpoint> {
 
 #[derive(Debug, Default)]
 pub(super) struct Activity {
+    /// Without the standbys that the estimator has never looked at.
     pub(super) destinations: Destinations,
     pub(super) silent_until: FlatMap<Locality, Duration>,
     pub(super) remote_loads: FlatMap<Locality, f64>,
@@ -54,27 +54,29 @@ pub(super) struct Activity {
 }
 
 impl Activity {
-    pub(super) fn new(plans: &Plans) -> Box<Self> {
-        let mut activity = Box::<Self>::default();
-        activity.follow(&Plans::default(), plans);
-        activity
-    }
-
     /// Follows a change of the served plans.
     pub(super) fn follow(&mut self, before: &Plans, now: &Plans) {
-        let mut described = BTreeMap::new();
-        for (PlannedLocality { locality, route, .. }, list) in listed(now) {
-            described.entry(locality.clone()).or_insert_with(|| {
-                let mut destination = self.destinations.remove(locality).unwrap_or_default();
-                if !endpoints(before, locality).is_some_and(|before| Arc::ptr_eq(before, list)) {
-                    describe(&mut destination, list, *route);
-                }
-                destination
-            });
-        }
-        self.destinations = described;
+        self.destinations.retain(|locality, destination| {
+            let Some((planned, list)) = listed(now).find(|(it, _)| it.locality == *locality) else { return false };
+            if endpoints(before, locality) != Some(list) {
+                describe(destination, list, planned.route);
+            }
+            true
+        });
         self.silent_until.retain(|source, _| now.contains_key(source));
-        self.rates.retain(|destination, _| self.destinations.contains_key(destination));
+        self.rates.retain(|destination, _| endpoints(now, destination).is_some());
+    }
+
+    /// Adds the destinations that the next step of `estimator` needs.
+    pub(super) fn prepare(&mut self, plans: &Plans, estimator: &Estimator) {
+        let used = plans.values().filter_map(|served| served.plan.priorities.first()).flatten();
+        for locality in used.map(|it| &it.locality).chain(estimator.destinations()) {
+            if !self.destinations.contains_key(locality)
+                && let Some((planned, list)) = listed(plans).find(|(it, _)| it.locality == *locality)
+            {
+                describe(self.destinations.entry(locality.clone()).or_default(), list, planned.route);
+            }
+        }
     }
 
     /// Ages the rates up to a new sample.

@@ -169,7 +169,7 @@ impl Port {
         if self.is_off() || !self.served.contains_key(source) {
             return;
         }
-        let activity = self.activity.get_or_insert_with(|| Activity::new(&self.served));
+        let activity = self.activity.get_or_insert_default();
         activity.last_report = Some(now);
         let silent_until = &mut activity.silent_until;
         if batch.silent && silent_until.insert(source.clone(), now + SILENT_FOR).is_none_or(|until| until < now) {
@@ -181,7 +181,7 @@ impl Port {
         activity.sampled(now);
         self.next_step = now;
         for (destination, samples) in batch.samples {
-            if activity.destinations.contains_key(&destination) {
+            if endpoints(&self.served, &destination).is_some() {
                 if samples.iter().any(|sample| sample.succeeded > 0) {
                     activity.refusal.call_succeeded(now);
                 }
@@ -202,7 +202,7 @@ impl Port {
         let Activity { rates, outflow, .. } = self.activity.as_deref_mut()?;
         let leaving = rates.iter().filter(|(to, _)| region.is_some_and(|region| *region != to.region));
         outflow.update(leaving.map(|(_, rate)| rate).sum::<f64>() / rates.values().sum::<f64>(), now);
-        outflow.note(self.served.values().map(|served| &served.plan), &self.paths, now)
+        outflow.note(self.served.values().map(|served| &*served.plan), &self.paths, now)
     }
 
     pub(super) fn estimator(&self) -> &Estimator {
@@ -283,19 +283,24 @@ impl Port {
             (self.state.estimator, self.activity) = (Estimator::default(), None);
             return outcome;
         }
-        let activity = self.activity.get_or_insert_with(|| Activity::new(&self.served));
+        let activity = self.activity.get_or_insert_default();
+        activity.prepare(&self.served, &self.state.estimator);
+        let probe = |locality: &Locality| {
+            let newest = self.probes.get(locality)?;
+            Some(Probe::new(newest.started, newest.answered, self.state.answering.contains(&locality.cluster)))
+        };
         for (locality, destination) in &mut activity.destinations {
             // Capacity is estimated only where this cluster sends calls.
             if activity.rates.contains_key(locality) {
                 let loads = [activity.remote_loads.get(locality), other_ports.get(locality)];
                 destination.remote_load = loads.into_iter().flatten().fold(0.0, |sum, load| sum + load);
             }
-            let answered_before = || self.state.answering.contains(&locality.cluster);
-            destination.probe =
-                self.probes.get(locality).map(|it| Probe::new(it.started, it.answered, answered_before()));
+            destination.probe = probe(locality);
         }
-        let sources = self.served.iter().map(|(locality, served)| {
-            let mut source = Source::new(&served.plan);
+        // A recording shows the plans, so they must name their service.
+        let named = Vec::from_iter(recorder.iter().flat_map(|_| self.served.values()).map(|it| it.plan.to_plan()));
+        let sources = self.served.iter().enumerate().map(|(index, (locality, served))| {
+            let mut source = Source::new(named.get(index).unwrap_or(&served.plan));
             source.silent = activity.silent_until.get(locality).is_some_and(|until| now < *until);
             source
         });
@@ -307,8 +312,7 @@ impl Port {
             None => self.state.estimator.step(&context, now),
         };
         let usable = listed(&self.served).filter(|(it, list)| !it.unhealthy && ready(list).next().is_some());
-        let probes =
-            usable.map(|(it, _)| (&it.locality, activity.destinations.get(&it.locality).and_then(|it| it.probe)));
+        let probes = usable.map(|(it, _)| (&it.locality, probe(&it.locality)));
         outcome.probe.extend(activity.refusal.step(probes, now));
         outcome.changed |= !outcome.transitions.is_empty()
             || match &self.state.findings {

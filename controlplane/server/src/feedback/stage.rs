@@ -245,16 +245,17 @@ impl Stage {
     }
 
     fn publish_demand(&mut self) {
-        let (mut demand, mut local) = (Demand::new(), LocalDemand::new());
+        let (mut demand, mut local) = (Vec::new(), LocalDemand::new());
         for ((service, zone, scope), rate) in self.meter.demand() {
             match scope {
-                NameScope::Federation => drop(demand.insert((service.clone(), zone.clone()), rate)),
+                NameScope::Federation => demand.push(((service.clone(), zone.clone()), rate)),
                 NameScope::Cluster => local.entry(service.clone()).or_default().push((zone.clone(), rate)),
             }
         }
         let changes = portolan_topology::changes::changes(&self.local_demand, &local, PartialEq::eq);
         self.dirty.services.extend(changes.map(|change| change.key.clone()));
         self.local_demand = local;
+        let demand = Demand::from_iter(demand);
         if **self.demand.borrow() != demand {
             self.demand.send_replace(Arc::new(demand));
         }

@@ -7,7 +7,8 @@ use portolan_core::catalog::exports::Exports;
 use portolan_core::catalog::model::PolicyIndex;
 use portolan_core::catalog::served::NameScope;
 use portolan_core::tasks::changed;
-use portolan_federation::model::{Part, Remote};
+use portolan_federation::model::Part;
+use portolan_federation::remote_state::Remote;
 use portolan_federation::{clock, tracked};
 use portolan_kube::source::Changes;
 use portolan_topology::changes::put;
@@ -44,7 +45,7 @@ impl Services {
         let cache = inputs.xds.services().clone();
         let mut services = Self {
             local_changes: inputs.local.clone(),
-            remote_changes: inputs.federation.remote_changes(),
+            remote_changes: inputs.federation.remote_state(),
             exports: inputs.exports.clone(),
             policy: inputs.federation.policy().applied(),
             rerouted: cache.diverted(),

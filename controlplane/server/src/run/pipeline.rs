@@ -172,7 +172,7 @@ impl Pipeline {
             topology: topology.clone(),
             full_topology: inputs.full_topology.clone(),
             local: source.services.snapshots(),
-            remote: federation.remote(),
+            remote: federation.remote_state().snapshots(),
             policy: loaded_policy(federation.policy(), topology.clone()),
             demand: federation.demand(),
         };
@@ -184,7 +184,7 @@ impl Pipeline {
         let catalog = LiveCatalog::open(cluster.clone(), &streams, disk.clone(), clock::now);
         let (imported, imports) = watch::channel(BTreeSet::new());
         federation.want_from(both(catalog.wanted_from(), imports));
-        let (local, remote) = (source.services.clone(), federation.remote_changes());
+        let (local, remote) = (source.services.clone(), federation.remote_state());
         let catalog_task =
             tasks::spawn("catalog", catalog.clone().follow(streams, local, remote, net.clone(), shutdown.clone()));
         let readiness = Readiness::new();
@@ -307,7 +307,7 @@ impl Pipeline {
             node: self.node.clone(),
             topology: self.inputs.topology.clone(),
             local: self.inputs.source.services.snapshots(),
-            remote: self.federation.remote(),
+            remote: self.federation.remote_state().snapshots(),
             exports: self.policy.exports.clone(),
             gateways: self.gateways.statuses(),
             forbidden: self.forbidden.clone(),

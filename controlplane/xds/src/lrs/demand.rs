@@ -70,18 +70,20 @@ impl Meter {
     }
 
     /// Takes the current rates, and returns whether [`Meter::demand`] has changed.
-    pub fn update(&mut self, mut rates: Rates, now: Duration) -> bool {
+    pub fn update(&mut self, rates: Rates, now: Duration) -> bool {
         let elapsed = now.saturating_sub(std::mem::replace(&mut self.updated, now));
-        let mut changed = false;
+        let (mut changed, mut rates, mut new) = (false, rates.into_iter().peekable(), Vec::new());
         self.series.retain(|key, series| {
-            let rate = rates.remove(key).unwrap_or(0.0);
+            new.extend(std::iter::from_fn(|| rates.next_if(|(next, _)| next < key)));
+            let rate = rates.next_if(|(next, _)| next == key).map_or(0.0, |(_, rate)| rate);
             series.smooth(rate, elapsed, now);
             let ended = rate == 0.0 && series.average < IDLE;
             changed |= ended | series.publish(now);
             !ended
         });
-        changed |= !rates.is_empty();
-        self.series.extend(rates.into_iter().map(|(key, rate)| (key, Series::new(rate, now))));
+        new.extend(rates);
+        changed |= !new.is_empty();
+        self.series.extend(new.into_iter().map(|(key, rate)| (key, Series::new(rate, now))));
         changed
     }
 

@@ -102,12 +102,12 @@ pub(super) struct Input {
     waiting: usize,
     waiting_by_identity: HashMap<u64, usize>,
     /// The sum of each open stream's newest rate.
-    rates: HashMap<Claim, u128>,
+    rates: BTreeMap<Claim, u128>,
     logged: Option<Instant>,
 }
 
 /// The demand of one identity.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Claim {
     key: DemandKey,
     identity: Arc<str>,
@@ -172,11 +172,13 @@ impl Feed {
                 );
             }
         }
-        let mut sums: BTreeMap<&DemandKey, u128> = BTreeMap::new();
+        // Claims sort by their key first.
+        let mut sums: Vec<(&DemandKey, u128)> = Vec::with_capacity(rates.len());
         for (Claim { key, identity, .. }, rate) in &*rates {
             let bound = excessive.get(&key.0).filter(|(name, _)| *name == &**identity);
-            *sums.entry(key).or_default() +=
-                bound.map_or(*rate, |(_, counted)| (*rate as f64 * counted).round() as u128);
+            let rate = bound.map_or(*rate, |(_, counted)| (*rate as f64 * counted).round() as u128);
+            let others = sums.pop_if(|(last, _)| *last == key).map_or(0, |(_, sum)| sum);
+            sums.push((key, others + rate));
         }
         sums.into_iter().map(|(key, rate)| (key.clone(), rate as f64 / PER_REQUEST)).collect()
     }
@@ -318,10 +320,13 @@ impl Caller {
     }
 
     pub(super) fn replace_rates(&mut self, input: &mut Input, new: Vec<(Claim, u128)>) {
-        for (key, rate) in &new {
-            *input.rates.entry(key.clone()).or_default() += rate;
+        // A client mostly reports the same names in the same order, and each then needs one lookup.
+        let mut before = std::mem::replace(&mut self.rates, new).into_iter().peekable();
+        for (key, rate) in &self.rates {
+            let sum = input.rates.entry(key.clone()).or_default();
+            *sum = *sum + rate - before.next_if(|(old, _)| old == key).map_or(0, |(_, rate)| rate);
         }
-        for (key, rate) in std::mem::replace(&mut self.rates, new) {
+        for (key, rate) in before {
             let Some(sum) = input.rates.get_mut(&key) else { continue };
             *sum -= rate;
             if *sum == 0 {
@@ -351,7 +356,8 @@ impl Caller {
         let before = std::mem::take(&mut self.subscriptions);
         for name in names.iter().filter_map(|name| name.parse::<ResourceName>().ok()) {
             let called = before.get(&name.service).into_iter().flatten().any(|it| it.called && it.name == name);
-            self.subscriptions.entry(name.service.clone()).or_default().push(Subscription { name, called });
+            let ports = self.subscriptions.entry(name.service.clone()).or_insert_with(|| Vec::with_capacity(1));
+            ports.push(Subscription { name, called });
         }
     }
 }

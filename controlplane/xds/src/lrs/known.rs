@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use portolan_core::catalog::LiveCatalog;
-use portolan_federation::model::Remote;
+use portolan_federation::remote_state::Remote;
 use portolan_topology::names::{ClusterName, ServiceId, ServicePort};
 use portolan_topology::service::LocalServices;
 
@@ -38,7 +38,8 @@ fn is_known(local: &LocalServices, remote: &Remote, service: &ServiceId) -> bool
 mod tests {
     use std::collections::BTreeMap;
 
-    use portolan_federation::model::{RemoteCluster, RemoteList, RemoteService};
+    use portolan_federation::model::{RemoteList, RemoteService};
+    use portolan_federation::remote_state::RemoteCluster;
     use portolan_topology::service::LocalService;
     use portolan_topology::view::Liveness;
 
@@ -55,7 +56,7 @@ mod tests {
             warmup: None,
         };
         let local = LocalServices { synced: true, services: [(own.id.clone(), Arc::new(own))].into() };
-        let gossiped = RemoteService { ports: Vec::new(), zones: BTreeMap::new(), export: None };
+        let gossiped = Arc::new(RemoteService { ports: Vec::new(), zones: BTreeMap::new(), export: None });
         let name: ClusterName = "use1-b".parse().unwrap();
         let other = RemoteCluster {
             name: name.clone(),

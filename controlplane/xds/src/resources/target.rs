@@ -117,7 +117,7 @@ pub(super) fn only_host(served: &Served, host: &str, details: &Details) -> Serve
         let weight = std::num::NonZeroU32::MIN;
         narrowed.plan.priorities =
             vec![vec![PlannedLocality { share: 1.0, weight, unhealthy: false, ..planned.clone() }]];
-        narrowed.endpoints = Arc::new([(planned.locality.clone(), Arc::new(vec![endpoint.clone()]))].into());
+        narrowed.endpoints = Arc::new([(planned.locality.clone(), Arc::new(vec![endpoint.clone()]).into())].into());
     }
     Served::Present(Arc::new(narrowed))
 }
@@ -165,7 +165,10 @@ mod tests {
 
         let Served::Present(mut service) = served(&["10.0.0.1:80", "[fd00::1]:80"]).to_model() else { panic!() };
         let lists = Arc::make_mut(&mut Arc::make_mut(&mut service).endpoints);
-        Arc::make_mut(lists.values_mut().next().unwrap())[0].health = Health::NotReady;
+        let list = lists.values_mut().next().unwrap();
+        let mut changed = list.to_vec();
+        changed[0].health = Health::NotReady;
+        *list = Arc::new(changed).into();
         let hosts = ["10.0.0.1", "fd00::1"].map(|address| ("a-0".into(), address.parse().unwrap())).into();
         let own = Arc::new(ServiceDetails { hosts, ..ServiceDetails::default() });
         let details = Details { synced: true, services: [(service.plan.service.clone(), own)].into() };

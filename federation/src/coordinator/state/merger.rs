@@ -7,14 +7,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use portolan_topology::changes::Selection;
 use portolan_topology::names::{ClusterName, ServiceId};
+use portolan_topology::pool::Pool;
 use portolan_topology::view::Liveness;
 use tokio::time::Instant;
 
 use crate::exchange::Snapshot;
 use crate::gossip::key::Key;
 use crate::gossip::state::{GossipState, GossipStates, Incoming};
-use crate::model::{Part, Remote};
+use crate::model::{Part, RemoteService};
 use crate::proto::value::Body;
+use crate::remote_state::Remote;
 use crate::{proto, remote};
 
 /// How long gossiped state may mismatch its inventory before it is reread in full. Values may be in transit.
@@ -45,6 +47,7 @@ pub(crate) struct Merger {
     /// Clusters whose snapshot is out of date.
     changed: BTreeMap<ClusterName, Changed>,
     records: Snapshot<ClusterName>,
+    services: Pool<RemoteService>,
 }
 
 impl Merger {
@@ -191,7 +194,7 @@ impl Merger {
                 if remote::update_demand(&mut cluster, &id, gossip) {
                     parts.push(Part::Demand(name.clone(), id.clone()));
                 }
-                if remote::update_service(&mut cluster, &id, gossip, now) {
+                if remote::update_service(&mut cluster, &id, gossip, &mut self.services, now) {
                     parts.push(Part::Service(name.clone(), id));
                 }
             }

@@ -17,7 +17,7 @@ type Entries<'a> = Vec<&'a PlannedLocality>;
 
 /// What the clients of a canary are served, given the answers for the `stable` backend and for its `own` name.
 pub(super) fn serve(stable: &ServedService, own: &ServedService) -> ServedService {
-    let (plan, borrowed) = follow(&stable.plan, &own.plan, &own.policy);
+    let (plan, borrowed) = follow(&stable.plan, &own.plan.to_plan(), &own.policy);
     let endpoints = plan.priorities.iter().flatten().filter_map(|PlannedLocality { locality, .. }| {
         let owner = if borrowed.contains(locality) { stable } else { own };
         Some((locality.clone(), owner.endpoints.get(locality)?.clone()))
@@ -26,7 +26,7 @@ pub(super) fn serve(stable: &ServedService, own: &ServedService) -> ServedServic
     ServedService {
         port: own.port,
         endpoints: Arc::new(endpoints.collect()),
-        plan,
+        plan: plan.into(),
         policy: own.policy.clone(),
         warming,
     }

@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use portolan_federation::model::{Remote, RemoteCluster};
+use portolan_federation::remote_state::{Remote, RemoteCluster};
 use portolan_topology::names::{ClusterName, ServiceId, ServicePort};
 
 use super::Core;

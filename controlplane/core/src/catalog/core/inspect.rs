@@ -65,7 +65,7 @@ impl Core {
         if let Some(planned) = self.plans.get(&key) {
             return Some(Explanation {
                 port,
-                plan: planned.served.plan.clone(),
+                plan: planned.served.plan.to_plan(),
                 watched: true,
                 duplicates: planned.duplicates.clone(),
                 waiting: planned.waiting.clone(),
@@ -84,7 +84,10 @@ impl Core {
             return Served::Present(planned.served.clone());
         }
         let Some(planned) = self.plan(&[key], now, Waiting::Counted).pop() else { return Served::NotYet };
-        Served::Present(Arc::new(ServedService { plan: planned.expected(), ..ServedService::clone(&planned.served) }))
+        Served::Present(Arc::new(ServedService {
+            plan: planned.expected().into(),
+            ..ServedService::clone(&planned.served)
+        }))
     }
 
     /// The addresses that are listed in two localities of some plan.

@@ -11,6 +11,8 @@ use portolan_topology::policy::model::Effective;
 use super::keys::{Key, PlanKey};
 use super::{Core, reconcile};
 use crate::catalog::assemble::Assembled;
+use crate::catalog::endpoints::Endpoints;
+use crate::catalog::inputs::Inputs;
 use crate::catalog::model::ServedService;
 use crate::catalog::planner::Prepared;
 use crate::catalog::plans::Planned;
@@ -78,7 +80,8 @@ impl Core {
         let listed = standby_set::trim(&paced.plan, |it| {
             standby_set.contains(&it.region) && assembled.endpoints.contains_key(it)
         });
-        let served = serve(key, listed, assembled, policy, before.map(|planned| planned.served.as_ref()));
+        let served =
+            serve(self.inputs(), key, listed, assembled, policy, before.map(|planned| planned.served.as_ref()));
         // The timeout starts when the first plan needs the lists. If each query restarted it, a client could be sent an
         // xDS cluster and then get no answer when it subscribes to that cluster.
         let since = self.plans.wanted_since(&key.service_port()).unwrap_or(now);
@@ -117,8 +120,9 @@ impl Core {
     }
 }
 
-/// Combines `plan` with its endpoints. Unchanged endpoint lists share their allocation with `before`.
+/// Combines `plan` with its endpoints. An unchanged policy shares its allocation with `before`.
 fn serve(
+    inputs: &Inputs,
     key: &PlanKey,
     mut plan: Plan,
     assembled: &Assembled,
@@ -135,13 +139,12 @@ fn serve(
     let named = plan.priorities.iter().flatten().map(|planned| &planned.locality);
     let endpoints = named.filter_map(|locality| {
         let endpoints = assembled.endpoints.get(locality)?;
-        let same = before.and_then(|before| before.endpoints.get(locality)).filter(|before| ***before == *endpoints);
-        Some((locality.clone(), same.cloned().unwrap_or_else(|| Arc::new(endpoints.clone()))))
+        Some((locality.clone(), Endpoints::of(endpoints, inputs, &locality.cluster, &key.service)))
     });
     let endpoints = Arc::new(endpoints.collect());
     let policy = match before {
         Some(before) if *before.policy == *policy => before.policy.clone(),
         _ => Arc::new(policy.clone()),
     };
-    ServedService { port: key.port, plan, endpoints, policy, warming: assembled.warming.clone() }
+    ServedService { port: key.port, plan: plan.into(), endpoints, policy, warming: assembled.warming.clone() }
 }

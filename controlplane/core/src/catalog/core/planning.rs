@@ -73,6 +73,7 @@ impl Core {
             for (mut planned, key) in self.plan(&keys, now, Waiting::LeftOut).into_iter().zip(keys) {
                 if let Some(served) = Arc::get_mut(&mut planned.served) {
                     sibling.iter().for_each(|sibling| served.share_with(sibling));
+                    served.plan.share(planned.target, &mut self.shared_plans);
                     // Most services have the same policy.
                     if served.policy != self.last_policy {
                         self.last_policy = served.policy.clone();
@@ -96,7 +97,7 @@ impl Core {
                         replanned.push(Replanned { key: key.plan.clone(), before, after, waited });
                     }
                 }
-                self.plans.insert(key, planned.compact(), now);
+                self.plans.insert(key, planned.compact(&mut self.shared_entries), now);
             }
         }
         self.observers.iter().for_each(|observer| observer.replanned(&replanned));

@@ -129,7 +129,7 @@ fn compare(held: &Planned, fresh: &Planned<Paced>) -> Option<&'static str> {
 /// A hash of everything in a target that reaches clients. Keeping the target itself would double a plan's memory.
 pub(super) fn digest(target: &Plan, standby_set: &StandbySet) -> u64 {
     let mut hasher = Xxh3Default::new();
-    standby_set.hash(&mut hasher);
+    (&target.client, standby_set).hash(&mut hasher);
     for (priority, entries) in target.priorities.iter().enumerate() {
         for PlannedLocality { locality, route, weight, share, ready, total, unhealthy, .. } in entries {
             let direct = *route == Route::Direct;

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::super::findings::Controls;
-use super::super::model::Served;
+use super::super::model::{self, Served};
 use super::super::served::{self, Catalog};
 use super::super::{Demand, LiveCatalog, Streams, memory};
 use super::world::{World, cluster, present, query, shown, topology};
@@ -26,7 +26,7 @@ struct Slots {
 
 fn streams(world: &World) -> (Slots, Streams) {
     let (local_slot, local) = watch::channel(world.inputs.local.clone());
-    let (remote_slot, remote) = watch::channel(world.inputs.remote.clone());
+    let (remote_slot, remote) = watch::channel(Arc::new(world.inputs.remote.released()));
     let streams = Streams {
         topology: watch::channel(topology()).1,
         local,
@@ -52,12 +52,12 @@ async fn changes_reach_watchers_and_plans_outlive_the_process() {
     assert_eq!(shown(&answer.borrow_and_update()), ["0 e1/east-a 100% 10.0.0.1:80"]);
 
     world.gossip("west-a", "a.shop", &[("w1", &["10.2.0.1:80"])]);
-    slots.remote.send_replace(world.inputs.remote.clone());
+    slots.remote.send_replace(Arc::new(world.inputs.remote.released()));
     let mut wanted = catalog.wanted();
     wanted.wait_for(|wanted| wanted.len() == 1).await.unwrap();
 
     world.remote("west-a", "a.shop", &[("w1", &["10.2.0.1:80"])]);
-    slots.remote.send_replace(world.inputs.remote.clone());
+    slots.remote.send_replace(Arc::new(world.inputs.remote.released()));
     let has_two = |served: &Served| matches!(served, Served::Present(served) if served.endpoints.len() == 2);
     answer.wait_for(has_two).await.unwrap();
 
@@ -66,7 +66,7 @@ async fn changes_reach_watchers_and_plans_outlive_the_process() {
     let moved = |served: &Served| shown(served)[0].starts_with("0 w1/west-a 100%");
     answer.wait_for(moved).await.unwrap();
 
-    let plan = present(&answer.borrow()).plan.clone();
+    let plan = present(&answer.borrow()).plan.to_plan();
     end.cancel();
     running.await.unwrap();
     let remembered = memory::load_plans(disk.as_ref()).unwrap();
@@ -77,16 +77,20 @@ async fn changes_reach_watchers_and_plans_outlive_the_process() {
 async fn a_remote_change_that_is_undone_before_the_next_turn_leaves_no_trace() {
     let mut world = World::new();
     world.remote("west-a", "a.shop", &[("w1", &["10.2.0.1:80"])]);
-    let ((slots, inputs), lasting) = (streams(&world), world.inputs.remote.clone());
-    let disk = Arc::new(MemoryDisk::default());
-    let catalog = LiveCatalog::new(cluster("east-a"), &inputs, disk, || Timestamp::UNIX_EPOCH);
-    let _running = tokio::spawn(catalog.clone().run(inputs, Arc::new(TokioNet), CancellationToken::new()));
+    let ((_slots, Streams { topology, local, demand, .. }), lasting) = (streams(&world), world.inputs.remote.clone());
+    let ((slot, remote), policy) = (watch::channel(lasting.clone()), watch::channel(world.inputs.policy.clone()).1);
+    let inputs = model::Streams { topology, full_topology: None, local, remote, policy, demand };
+    let catalog =
+        LiveCatalog::open(cluster("east-a"), &inputs, Arc::new(MemoryDisk::default()), || Timestamp::UNIX_EPOCH);
+    let (local, remote) = (inputs.local.clone().into(), inputs.remote.clone().into());
+    let _running =
+        tokio::spawn(catalog.clone().follow(inputs, local, remote, Arc::new(TokioNet), CancellationToken::new()));
     tokio::time::sleep(super::seconds(1)).await;
 
     world.remote("west-a", "a.shop", &[("w1", &["10.2.0.2:80"])]);
-    slots.remote.send_replace(world.inputs.remote.clone());
+    slot.send_replace(world.inputs.remote.clone());
     let answer = catalog.subscribe(query("a.shop", "e1/east-a"));
-    slots.remote.send_replace(lasting);
+    slot.send_replace(lasting);
     tokio::time::sleep(super::seconds(1)).await;
     assert_eq!(shown(&answer.borrow()), ["0 w1/west-a 100% 10.2.0.1:80"]);
     assert_eq!(catalog.reconciliation_repairs(), 0);
@@ -192,4 +196,36 @@ async fn the_path_health_mode_does_not_appear_as_outlier_detection() {
     slots.local.send_replace(world.inputs.local.clone());
     released.changed().await.unwrap();
     assert_eq!(shown(&released.borrow().to_model()), ["0 e1/east-a 100% 10.0.0.2:80"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn equal_plans_and_lists_are_kept_once_and_still_change_apart() {
+    let mut world = World::new();
+    for (name, here, there) in [("a.shop", "10.0.0.1:80", "10.2.0.1:80"), ("b.shop", "10.0.0.2:80", "10.2.0.2:80")] {
+        world.local(name, &[("e1", &[here])]);
+        world.remote("west-a", name, &[("w1", &[there])]);
+    }
+    let (slots, inputs) = streams(&world);
+    let catalog = LiveCatalog::new(cluster("east-a"), &inputs, Arc::new(MemoryDisk::default()), Timestamp::now);
+    let _running = tokio::spawn(catalog.clone().run(inputs, Arc::new(TokioNet), CancellationToken::new()));
+    let queries = ["a.shop", "b.shop"].map(|name| query(name, "e1/east-a"));
+    let answers = queries.clone().map(|query| catalog.subscribe(query));
+    let [a, b] = answers.each_ref().map(|answer| present(&answer.borrow()));
+    assert!(std::ptr::eq(&*a.plan, &*b.plan));
+    let local = world.inputs.local.services.values().flat_map(|service| service.endpoints.values());
+    let lists = local.chain(world.inputs.remote.lists.values().map(|list| &list.endpoints));
+    let is_served = |list: &&Vec<_>| a.endpoints.values().any(|served| std::ptr::eq(&**served, *list));
+    assert_eq!(lists.flat_map(|zones| zones.values()).filter(is_served).count(), 2);
+
+    world.remote("west-a", "b.shop", &[("w1", &["10.2.0.2:80", "10.2.0.3:80"])]);
+    slots.remote.send_replace(Arc::new(world.inputs.remote.released()));
+    tokio::time::sleep(super::seconds(1)).await;
+    assert_eq!(catalog.inputs().remote.lists, world.inputs.remote.lists);
+    for (query, standbys) in queries.into_iter().zip([1, 2]) {
+        let served::Served::Present(served) = catalog.watch(query.clone()).borrow().clone() else {
+            panic!("{query:?}")
+        };
+        assert_eq!((&served.plan.service, served.plan.priorities[1][0].ready), (&query.service, standbys));
+        assert_eq!(catalog.explain(&query).unwrap().plan, served.plan);
+    }
 }

@@ -48,7 +48,8 @@ async fn a_recovery_has_the_same_age_for_a_late_client() {
     world.remote("west-a", "a.shop", &[("w1", &["10.2.0.1:80"])]);
     let back = tokio::time::Instant::now();
     world.update_remote("east-b", |remote| {
-        let states = remote.services.values_mut().flat_map(|service| service.zones.values_mut());
+        let states =
+            remote.services.values_mut().flat_map(|service| std::sync::Arc::make_mut(service).zones.values_mut());
         states.for_each(|state| state.recovering = Some(back));
     });
     // The hold-down and half of the ramp have passed.
@@ -454,19 +455,21 @@ fn explain_shows_exactly_what_is_served() {
     let answer = world.watch(query("a.shop", "e1/east-a"));
     let explained = world.core.explain(&query("a.shop", "e1/east-a"), world.now).unwrap();
     assert!(explained.watched);
-    assert_eq!(explained.plan, world::present(&answer.borrow()).plan);
+    assert_eq!(explained.plan, world::present(&answer.borrow()).plan.to_plan());
     assert_eq!(explained.plan.priorities[0].len(), 2, "a third of a zone cannot carry all of its load");
 }
 
 #[test]
-fn endpoints_that_did_not_change_are_the_same_allocation() {
+fn endpoints_are_the_allocation_of_the_newest_source() {
     let mut world = World::new();
     world.local("a.shop", &[("e1", &["10.0.0.1:80"]), ("e2", &["10.0.0.2:80"])]);
     let answer = world.watch(query("a.shop", "e1/east-a"));
     let before = world::present(&answer.borrow());
     world.local("a.shop", &[("e1", &["10.0.0.1:80"]), ("e2", &["10.0.0.2:80", "10.0.0.3:80"])]);
     let after = world::present(&answer.borrow());
-    let same = |locality: &Locality| std::sync::Arc::ptr_eq(&before.endpoints[locality], &after.endpoints[locality]);
+    let source = world.inputs.local.services[&after.plan.service].of_first_port().unwrap();
+    assert!(after.endpoints.iter().all(|(locality, served)| std::ptr::eq(&**served, &source[&locality.zone])));
+    let same = |locality: &Locality| before.endpoints[locality] == after.endpoints[locality];
     assert!(same(&place("e1/east-a")));
     assert!(!same(&place("e2/east-a")));
     assert_eq!(after.endpoints[&place("e2/east-a")][1], endpoint("10.0.0.3:80"));

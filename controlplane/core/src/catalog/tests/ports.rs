@@ -32,7 +32,7 @@ fn world(east: &str, west: &str) -> World {
     }
     let mut gossiped = remote_service(&zones(&[("w1", &["10.2.0.1:1"])]));
     gossiped.ports = ports(west);
-    world.update_remote("west-a", |west| drop(west.services.insert(service("a.shop"), gossiped)));
+    world.update_remote("west-a", |west| drop(west.services.insert(service("a.shop"), gossiped.into())));
     world
 }
 
@@ -102,7 +102,7 @@ impl Uneven {
             state.capacity = Some(100.0 * f64::from(state.endpoints.ready));
         }
         let mut world = World::new();
-        world.update_remote(owner, |remote| drop(remote.services.insert(service("a.shop"), gossiped)));
+        world.update_remote(owner, |remote| drop(remote.services.insert(service("a.shop"), gossiped.into())));
         Self { world, owner, lists }
     }
 

@@ -38,7 +38,7 @@ fn large() -> (World, Vec<watch::Receiver<Served>>) {
         local.services.insert(service(&name), Arc::new(local_service(&name, here.clone())));
         Arc::make_mut(remote.clusters.get_mut(&cluster("west-a")).unwrap())
             .services
-            .insert(service(&name), remote_service(&there));
+            .insert(service(&name), remote_service(&there).into());
         remote.lists.insert((cluster("west-a"), port(&name)), Arc::new(list(there.clone())));
     }
     world.inputs.policy = Some(Arc::default());
@@ -146,7 +146,7 @@ fn cost_of_reconciliation() {
         local.services.insert(service(&name), Arc::new(local_service(&name, pods(0, &["e1", "e2"]))));
         for (other, pods) in [("east-b", pods(1, &["e1", "e2"])), ("west-a", pods(2, &["w1"]))] {
             let state = Arc::make_mut(remote.clusters.get_mut(&cluster(other)).unwrap());
-            state.services.insert(service(&name), remote_service(&pods));
+            state.services.insert(service(&name), remote_service(&pods).into());
             remote.lists.insert((cluster(other), port(&name)), Arc::new(list(pods)));
         }
     }

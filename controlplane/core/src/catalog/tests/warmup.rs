@@ -1,6 +1,6 @@
 //! New endpoints are held back, then counted by their warm-up.
 
-use portolan_federation::model::Remote;
+use portolan_federation::remote_state::Remote;
 use portolan_topology::policy::model::parse;
 use portolan_topology::service::LocalServices;
 

@@ -6,7 +6,8 @@ use std::num::NonZeroU32;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use portolan_federation::model::{Fact, Remote, RemoteCluster, RemoteList, RemoteService};
+use portolan_federation::model::{Fact, RemoteList, RemoteService};
+use portolan_federation::remote_state::{Remote, RemoteCluster};
 use portolan_topology::names::{ClusterName, Locality, ServiceId, ServicePort, ZoneName};
 use portolan_topology::policy::model::PolicySet;
 use portolan_topology::service::{
@@ -200,7 +201,7 @@ impl World {
     pub(in crate::catalog) fn gossip(&mut self, name: &str, of: &str, endpoints: &[(&str, &[&str])]) {
         let gossiped = remote_service(&zones(endpoints));
         self.update_remote(name, |state| {
-            state.services.insert(service(of), gossiped);
+            state.services.insert(service(of), gossiped.into());
         });
     }
 

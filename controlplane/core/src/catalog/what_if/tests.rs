@@ -23,7 +23,7 @@ fn world(capacity: Option<u32>) -> World {
     let demand = |zone: &str| ((service(SERVICE), Some(zone.parse().unwrap())), 100.0);
     world.update_remote("west-a", |west| {
         west.demand = [demand("w1")].into();
-        let states = west.services.values_mut().flat_map(|service| service.zones.values_mut());
+        let states = west.services.values_mut().flat_map(|service| Arc::make_mut(service).zones.values_mut());
         states.for_each(|state| state.capacity = capacity.map(|each| f64::from(2 * each)));
     });
     let mut local = world.inputs.local.as_ref().clone();

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use portolan_federation::model::{Fact, Remote, RemoteCluster, RemoteService};
+use portolan_federation::model::{Fact, RemoteService};
+use portolan_federation::remote_state::{Remote, RemoteCluster};
 use portolan_topology::names::ServiceId;
 use portolan_topology::policy::model::{PolicyObject, PolicySet, StoredPolicy};
 use portolan_topology::policy::{Drain, DrainSpec};
@@ -59,13 +60,16 @@ pub fn inputs(ready: &[&str], failed: &[&str]) -> Inputs {
             version: (1, 1),
             topology_hash: None,
             policy: None,
-            services: [(id.clone(), RemoteService { ports: ports.clone(), zones: BTreeMap::new(), export: None })]
-                .into(),
+            services: [(
+                id.clone(),
+                RemoteService { ports: ports.clone(), zones: BTreeMap::new(), export: None }.into(),
+            )]
+            .into(),
             demand: BTreeMap::new(),
             nacked: None,
         });
         let state = Fact { endpoints: EndpointCounts { total: 1, ready: 1, ..Default::default() }, ..Fact::default() };
-        remote.services.get_mut(&id).unwrap().zones.insert(zone, state);
+        Arc::make_mut(remote.services.get_mut(&id).unwrap()).zones.insert(zone, state);
     }
     let endpoints = [(80, zones.into())].into();
     let local = LocalService { id: id.clone(), ports, endpoints, capacity: None, warmup: None };

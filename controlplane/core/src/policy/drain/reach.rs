@@ -302,7 +302,10 @@ mod tests {
             Arc::make_mut(service).ports = ports.to_vec();
         }
         for cluster in Arc::make_mut(&mut inputs.remote).clusters.values_mut() {
-            Arc::make_mut(cluster).services.values_mut().for_each(|service| service.ports = ports.to_vec());
+            Arc::make_mut(cluster)
+                .services
+                .values_mut()
+                .for_each(|service| Arc::make_mut(service).ports = ports.to_vec());
         }
         let objects = policies.iter().enumerate().flat_map(|(index, (port, fields))| {
             let section = port.map(|port| format!(", sectionName: {port}")).unwrap_or_default();

@@ -13,7 +13,7 @@ use portolan_core::catalog::exports::Exports;
 use portolan_core::gateway::conditions::Statuses;
 use portolan_core::policy::PolicyService;
 use portolan_core::tasks;
-use portolan_federation::model::Remote;
+use portolan_federation::remote_state::Remote;
 use portolan_topology::names::{ClusterName, NodeName, ServicePort};
 use portolan_topology::service::LocalServices;
 use portolan_topology::topology::Topology;

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use portolan_core::catalog::exports::{Exports, Properties};
-use portolan_federation::model::Remote;
+use portolan_federation::remote_state::Remote;
 use portolan_topology::names::{ClusterName, ServiceId, ServicePort};
 use portolan_topology::service::{Export, ExportedPort, LocalServices};
 use portolan_topology::topology::Topology;

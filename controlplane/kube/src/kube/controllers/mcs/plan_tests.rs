@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use portolan_core::catalog::exports::Exports;
 use portolan_core::fixtures;
-use portolan_federation::model::{Remote, RemoteCluster, RemoteList, RemoteService};
+use portolan_federation::model::{RemoteList, RemoteService};
+use portolan_federation::remote_state::{Remote, RemoteCluster};
 use portolan_topology::names::{ClusterName, ServiceId, ServicePort};
 use portolan_topology::service::{Endpoint, Export, ExportedPort, Health, LocalService, LocalServices, Port};
 use portolan_topology::topology::Topology;
@@ -107,7 +108,7 @@ impl World {
             let key = (cluster.parse().unwrap(), ServicePort { service: checkout(), port: port.number });
             self.remote.lists.insert(key, Arc::new(list));
         }
-        let service = RemoteService { ports, zones: BTreeMap::new(), export: Some(export) };
+        let service = RemoteService { ports, zones: BTreeMap::new(), export: Some(export) }.into();
         self.gossiped(cluster, |gossiped| {
             gossiped.services.insert(checkout(), service);
         });
