@@ -16,7 +16,7 @@ use crate::system::replica::Shown;
 const SETTLING_SECONDS: u64 = 900;
 
 fn locality(value: &Value) -> Option<Locality> {
-    Locality::parse(value["zone"].as_str()?, value["cluster"].as_str()?)
+    Locality::parse(value["region"].as_str()?, value["zone"].as_str().unwrap_or_default(), value["cluster"].as_str()?)
 }
 
 /// A description, if a share differs by more than 3 points.
@@ -144,8 +144,10 @@ impl Run {
             let Some(answer) = self.ok(call.cluster, &line, "")? else { continue };
             let flows = list(&answer["cases"][0]["services"][0]["flows"]).iter();
             let own = flows.filter(|flow| locality(&flow["source"]) == Some(client.locality));
-            let mut shares =
-                Shares::from_iter(own.filter_map(|it| locality(&it["destination"]).zip(it["after"].as_f64())));
+            let mut shares = Shares::new();
+            for (to, share) in own.filter_map(|it| locality(&it["destination"]).zip(it["after"].as_f64())) {
+                *shares.entry(self.system.world.lock().seen_from(call.cluster, to)).or_default() += share;
+            }
             let sum: f64 = shares.values().sum();
             shares.values_mut().for_each(|share| *share /= sum.max(f64::MIN_POSITIVE));
             predictions.push((client, shares));

@@ -6,6 +6,7 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
 use crate::history::{Drain, PORTS, Policy, Target, ZONES, split};
+use crate::system::envoy::INBOUND_PORT;
 use crate::world::World;
 
 pub fn topology(world: &World, version: usize) -> String {
@@ -14,7 +15,13 @@ pub fn topology(world: &World, version: usize) -> String {
     for region in 0..world.regions() {
         let clusters = world.clusters.iter().enumerate().filter(|(_, cluster)| cluster.region == region);
         let clusters = Vec::from_iter(clusters.map(|(number, cluster)| {
-            json!({"name": format!("c{number}"), "controlPlane": {"address": format!("peers-{number}"), "voter": cluster.voter}})
+            let gateways = world.envoys_of(number).map(|(address, _)| format!("{address}:{INBOUND_PORT}"));
+            json!({
+                "name": format!("c{number}"),
+                "controlPlane": {"address": format!("peers-{number}"), "voter": cluster.voter},
+                "network": format!("n{}", cluster.network),
+                "gateways": Vec::from_iter(gateways),
+            })
         }));
         let zones = ZONES.map(|zone| format!("r{region}-{zone}"));
         regions.push(json!({"name": name(region), "zones": zones, "clusters": clusters}));

@@ -5,8 +5,8 @@ use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 
 use crate::history::{
-    Call, Cluster, Drain, Event, History, Name, PORTS, PodState, Policy, Route, Scope, Step, Stop, TOPOLOGIES, Target,
-    ZONES, canary_of, split,
+    Call, Cluster, Drain, EnvoyState, Event, History, Name, PORTS, PodState, Policy, Route, Scope, Step, Stop,
+    TOPOLOGIES, Target, ZONES, canary_of, split,
 };
 
 const SERVICES: [&str; 3] = ["cart.shop", "feed.shop", "pay.bank"];
@@ -43,9 +43,10 @@ pub fn history(seed: u64) -> History {
     let mut rng = StdRng::seed_from_u64(seed);
     let count: usize = *[2, 2, 3, 3, 3, 3, 4, 4, 5, 6].choose(&mut rng).unwrap();
     let (regions, voters) = (rng.random_range(2..=count.min(4)), if count > 2 && rng.random_bool(0.8) { 3 } else { 1 });
+    let networks = *[1, 1, 1, 1, 1, 1, 2, count].choose(&mut rng).unwrap();
     let cluster = |number: usize| {
         let replicas = *[1, 1, 1, 1, 2, 3].choose(&mut rng).unwrap();
-        Cluster { region: number % regions, replicas, voter: number < voters }
+        Cluster { region: number % regions, replicas, voter: number < voters, network: number % networks }
     };
     let clusters = (0..count).map(cluster).collect();
     let (services, quick_failback) = (&SERVICES[..rng.random_range(1..=SERVICES.len())], rng.random_bool(0.8));
@@ -58,6 +59,7 @@ pub fn history(seed: u64) -> History {
     let mut features: Vec<Feature> = FEATURES.sample(&mut draw.rng, count).copied().collect();
     // Most invariants apply only while something moves calls.
     features.push(draw.one_of::<Feature>(&[Draw::pod_fault, Draw::drain, Draw::rehearsal]));
+    features.extend((networks > 1).then_some::<Feature>(Draw::gateway_fault));
     for _ in 0..draw.rng.random_range(4..=16) {
         for event in draw.one_of(&features)(&mut draw) {
             steps.push(Step { wait: draw.one_of(&[0, 0, 1, 1, 2, 5, 12]), event });
@@ -175,6 +177,11 @@ impl Draw {
     fn pod_fault(&mut self) -> Vec<Event> {
         let states = [PodState::Healthy, PodState::Unready, PodState::Unready, PodState::Refusing, PodState::Failing];
         vec![Event::Pods { service: self.maybe(0.5, Self::workload), scope: self.scope(), state: self.one_of(&states) }]
+    }
+
+    fn gateway_fault(&mut self) -> Vec<Event> {
+        let state = self.one_of(&[EnvoyState::Running, EnvoyState::Stopped, EnvoyState::Silent]);
+        vec![Event::Envoys { scope: self.scope(), state }]
     }
 
     fn export(&mut self) -> Vec<Event> {

@@ -29,6 +29,9 @@ pub struct Cluster {
     pub region: usize,
     pub replicas: usize,
     pub voter: bool,
+    /// With several networks, every cluster has a network gateway with an Envoy in each zone.
+    #[serde(default)]
+    pub network: usize,
 }
 
 /// An event, after `wait` seconds.
@@ -143,6 +146,11 @@ pub enum Event {
         one_way: bool,
         pods: bool,
     },
+    /// Sets the state of the network gateway's Envoys in a scope.
+    Envoys {
+        scope: Scope,
+        state: EnvoyState,
+    },
     SlowLink {
         between: [usize; 2],
         milliseconds: u64,
@@ -187,6 +195,16 @@ impl PodState {
     pub fn is_ready(self) -> bool {
         !matches!(self, Self::Unready | Self::Starting)
     }
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum EnvoyState {
+    #[default]
+    Running,
+    /// Refuses connections, and has lost its resources.
+    Stopped,
+    /// Its packets are dropped.
+    Silent,
 }
 
 /// A split between the stable pods and those of `NAME-canary`.
@@ -276,19 +294,20 @@ pub enum Stop {
 pub struct Locality {
     pub region: usize,
     pub cluster: usize,
-    pub zone: usize,
+    /// `None` for a whole cluster, as clients on another network see it.
+    pub zone: Option<usize>,
 }
 
 impl Locality {
     pub fn zone_name(self) -> String {
-        format!("r{}-{}", self.region, ZONES[self.zone])
+        format!("r{}-{}", self.region, self.zone.map_or('*', |zone| ZONES[zone]))
     }
 
-    /// From the names of a zone and a cluster.
-    pub fn parse(zone: &str, cluster: &str) -> Option<Self> {
-        let (region, letter) = zone.strip_prefix('r')?.split_once('-')?;
-        let zone = ZONES.iter().position(|it| letter.starts_with(*it))?;
-        Some(Self { region: region.parse().ok()?, cluster: cluster.strip_prefix('c')?.parse().ok()?, zone })
+    /// From the names of a region, a zone and a cluster. A suffix of the region is ignored, and the zone may be empty.
+    pub fn parse(region: &str, zone: &str, cluster: &str) -> Option<Self> {
+        let region = region.strip_prefix('r')?.split(|it: char| !it.is_ascii_digit()).next()?.parse().ok()?;
+        let zone = if zone.is_empty() { None } else { Some(ZONES.iter().position(|it| zone.ends_with(*it))?) };
+        Some(Self { region, cluster: cluster.strip_prefix('c')?.parse().ok()?, zone })
     }
 }
 
@@ -303,7 +322,7 @@ impl Scope {
         match self {
             Self::Region(region) => locality.region == region,
             Self::Cluster(cluster) => locality.cluster == cluster,
-            Self::Zone(region, zone) => (locality.region, locality.zone) == (region, zone),
+            Self::Zone(region, zone) => (locality.region, locality.zone) == (region, Some(zone)),
         }
     }
 
@@ -312,7 +331,7 @@ impl Scope {
         match self {
             Self::Region(region) => ("region", format!("r{region}")),
             Self::Cluster(cluster) => ("cluster", format!("c{cluster}")),
-            Self::Zone(region, zone) => ("zone", Locality { region, cluster: 0, zone }.zone_name()),
+            Self::Zone(region, zone) => ("zone", Locality { region, cluster: 0, zone: Some(zone) }.zone_name()),
         }
     }
 }
@@ -397,6 +416,7 @@ impl fmt::Display for Event {
                 let what = if *pods { "all packets" } else { "the control plane's packets" };
                 write!(f, "{what} from c{from} to c{to}{} are dropped", if *one_way { "" } else { " and back" })
             }
+            Self::Envoys { scope, state } => write!(f, "the Envoys in {scope} turn {state:?}"),
             Self::SlowLink { between: [a, b], milliseconds } => write!(f, "c{a} to c{b} takes {milliseconds} ms"),
             Self::ClockStep { cluster, seconds } => write!(f, "the clocks of c{cluster} are off by {seconds} s"),
             Self::Heal => write!(f, "all faults end"),
@@ -408,10 +428,10 @@ impl fmt::Display for Event {
 
 impl fmt::Display for History {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (number, Cluster { region, replicas, voter }) in self.clusters.iter().enumerate() {
+        for (number, Cluster { region, replicas, voter, network }) in self.clusters.iter().enumerate() {
             writeln!(
                 f,
-                "  c{number} is a {} in r{region}; replicas: {replicas}",
+                "  c{number} is a {} in r{region} on network {network}; replicas: {replicas}",
                 if *voter { "voter" } else { "learner" }
             )?;
         }

@@ -2,7 +2,7 @@
 
 use crate::history::History;
 
-/// Removes steps in ever smaller chunks, and then replicas, for as long as the history still `fails`.
+/// Removes steps in ever smaller chunks, and then replicas and networks, for as long as the history still `fails`.
 pub fn shrink(mut history: History, mut fails: impl FnMut(&History) -> bool) -> History {
     let mut chunk = history.steps.len();
     while chunk > 1 {
@@ -25,5 +25,7 @@ pub fn shrink(mut history: History, mut fails: impl FnMut(&History) -> bool) -> 
             history = smaller;
         }
     }
-    history
+    let mut smaller = history.clone();
+    smaller.clusters.iter_mut().for_each(|cluster| cluster.network = 0);
+    if smaller != history && fails(&smaller) { smaller } else { history }
 }

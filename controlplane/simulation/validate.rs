@@ -43,7 +43,9 @@ pub fn validate(history: &History) -> Result<(), String> {
                 let port = if let Target::Port(_, it) = target { Some(port(it)) } else { None };
                 policy.iter().flat_map(|it| &it.allowed_regions).map(region).chain(port).chain([cluster(at)]).collect()
             }
-            Event::Pods { scope, .. } | Event::Rehearse { scope, .. } => in_scope(&0, scope),
+            Event::Pods { scope, .. } | Event::Envoys { scope, .. } | Event::Rehearse { scope, .. } => {
+                in_scope(&0, scope)
+            }
             Event::Undrain { at, scope, .. } => in_scope(at, scope),
             Event::Drain { at, drain } => in_scope(at, &drain.scope),
             Event::Drains(drains) => drains.iter().flat_map(|(at, drain)| in_scope(at, &drain.scope)).collect(),

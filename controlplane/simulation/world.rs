@@ -1,9 +1,10 @@
-//! What is true outside the control planes: pods, manifests and the network between clusters. Pure.
+//! What is true outside the control planes: pods, manifests, Envoys and the network between clusters. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
-use crate::history::{Cluster, Event, Locality, PodState, Route, ZONES};
+use crate::history::{Cluster, EnvoyState, Event, Locality, PodState, Route, ZONES};
+use crate::system::envoy::{Forwarding, INBOUND_PORT};
 
 /// A replaced pod serves for this many more seconds, as with a `preStop` hook.
 const GRACE: u64 = 5;
@@ -17,6 +18,14 @@ pub struct Pod {
     pub removed: Option<u64>,
 }
 
+/// One Envoy of a network gateway.
+#[derive(Debug)]
+pub struct Envoy {
+    pub locality: Locality,
+    pub state: EnvoyState,
+    pub forwarding: Forwarding,
+}
+
 #[derive(Debug, Default)]
 pub struct World {
     /// Seconds since the start.
@@ -25,6 +34,7 @@ pub struct World {
     /// The Services of each cluster.
     pub services: BTreeSet<(usize, String)>,
     pub pods: BTreeMap<IpAddr, Pod>,
+    pub envoys: BTreeMap<IpAddr, Envoy>,
     pub weights: BTreeMap<(usize, String), u32>,
     pub unexported: BTreeSet<(usize, String)>,
     pub routes: BTreeMap<String, Route>,
@@ -37,12 +47,20 @@ pub struct World {
     pub skews: BTreeMap<usize, i64>,
     /// The pods that were starting when a new primary Service first listed them.
     pub starting_in_primary: BTreeSet<IpAddr>,
+    /// The pods that were starting while their cluster's only record of earlier pods was lost.
+    pub starting_without_history: BTreeSet<IpAddr>,
     addresses: u32,
 }
 
 impl World {
     pub fn new(clusters: &[Cluster]) -> Self {
-        Self { clusters: clusters.to_vec(), topologies: vec![0; clusters.len()], ..Self::default() }
+        let world = Self { clusters: clusters.to_vec(), topologies: vec![0; clusters.len()], ..Self::default() };
+        let has_gateways = clusters.iter().any(|it| it.network != clusters[0].network);
+        let envoy = |(number, locality): (u32, Locality)| {
+            let envoy = Envoy { locality, state: EnvoyState::Running, forwarding: Forwarding::default() };
+            (Ipv4Addr::from(0x0ac8_0000 + number).into(), envoy)
+        };
+        Self { envoys: (1..).zip(world.localities().filter(|_| has_gateways)).map(envoy).collect(), ..world }
     }
 
     pub fn regions(&self) -> usize {
@@ -50,7 +68,7 @@ impl World {
     }
 
     pub fn locality(&self, cluster: usize, zone: usize) -> Locality {
-        Locality { region: self.clusters[cluster].region, cluster, zone }
+        Locality { region: self.clusters[cluster].region, cluster, zone: Some(zone) }
     }
 
     pub fn localities(&self) -> impl Iterator<Item = Locality> {
@@ -83,9 +101,41 @@ impl World {
         self.routes.get(service).copied().filter(|_| self.services.contains(&(cluster, service.to_owned())))
     }
 
+    pub fn share_network(&self, a: usize, b: usize) -> bool {
+        self.clusters[a].network == self.clusters[b].network
+    }
+
+    /// The locality under which the clients in cluster `from` know `to`.
+    pub fn seen_from(&self, from: usize, to: Locality) -> Locality {
+        Locality { zone: to.zone.filter(|_| self.share_network(from, to.cluster)), ..to }
+    }
+
+    /// Whether no partition separates the pods of two clusters, or their gateways.
+    pub fn are_connected(&self, a: usize, b: usize) -> bool {
+        [(a, b), (b, a)].iter().all(|pair| self.partitions.get(pair) != Some(&true))
+    }
+
     /// Whether programs in cluster `from` can exchange packets with the pods of `to`.
     pub fn reaches_pods(&self, from: usize, to: usize) -> bool {
-        [(from, to), (to, from)].iter().all(|pair| self.partitions.get(pair) != Some(&true))
+        self.share_network(from, to) && self.are_connected(from, to)
+    }
+
+    /// Whether calls can get from one cluster to the pods of another, directly or through running Envoys.
+    pub fn carries(&self, from: usize, to: usize) -> bool {
+        let runs = |cluster| self.envoys_of(cluster).any(|(_, envoy)| envoy.state == EnvoyState::Running);
+        self.are_connected(from, to) && (self.share_network(from, to) || (runs(from) && runs(to)))
+    }
+
+    pub fn envoys_of(&self, cluster: usize) -> impl Iterator<Item = (&IpAddr, &Envoy)> {
+        self.envoys.iter().filter(move |(_, envoy)| envoy.locality.cluster == cluster)
+    }
+
+    /// The Envoys of cluster `to` that pass the health checks of `envoy`.
+    pub fn peers_of(&self, envoy: &Envoy, to: usize) -> impl Iterator<Item = (&IpAddr, &Envoy)> {
+        let is_checked = envoy.forwarding.peers.contains(&to) && self.are_connected(envoy.locality.cluster, to);
+        self.envoys_of(to).filter(move |(_, peer)| {
+            is_checked && peer.state == EnvoyState::Running && peer.forwarding.listening.contains(&INBOUND_PORT)
+        })
     }
 
     /// Whether the control planes of two clusters can exchange packets.
@@ -101,6 +151,7 @@ impl World {
 
     pub fn has_faults(&self) -> bool {
         !(self.partitions.is_empty() && self.slow_links.is_empty() && self.skews.is_empty())
+            || self.envoys.values().any(|envoy| envoy.state != EnvoyState::Running)
             || self.topologies.iter().any(|version| *version != self.topologies[0])
             || self
                 .pods
@@ -133,6 +184,14 @@ impl World {
                 let pods = self.pods.values_mut().filter(chosen).filter(|pod| scope.contains(pod.locality));
                 pods.for_each(|pod| pod.state = state);
             }
+            Event::Envoys { scope, state } => {
+                for envoy in self.envoys.values_mut().filter(|envoy| scope.contains(envoy.locality)) {
+                    envoy.state = state;
+                    if state == EnvoyState::Stopped {
+                        envoy.forwarding = Forwarding::default();
+                    }
+                }
+            }
             Event::Export { namespace, cluster, exported: true } => _ = self.unexported.remove(&(cluster, namespace)),
             Event::Export { namespace, cluster, .. } => _ = self.unexported.insert((cluster, namespace)),
             Event::Route { service, route: Some(route) } => {
@@ -153,11 +212,19 @@ impl World {
             Event::ClockStep { cluster, seconds } => _ = self.skews.insert(cluster, seconds),
             Event::Heal => {
                 self.pods.values_mut().for_each(|pod| pod.state = PodState::Healthy);
+                self.envoys.values_mut().for_each(|envoy| envoy.state = EnvoyState::Running);
                 self.topologies = vec![self.topologies[0]; self.clusters.len()];
                 (self.partitions, self.slow_links, self.skews) = Default::default();
             }
             _ => {}
         }
+    }
+
+    /// Notes that the control plane of `cluster` may see its pods for the first time when it starts.
+    pub fn lose_history(&mut self, cluster: usize) {
+        let pods =
+            self.pods.iter().filter(|(_, pod)| pod.locality.cluster == cluster && pod.state == PodState::Starting);
+        self.starting_without_history.extend(pods.map(|(address, _)| *address));
     }
 
     fn per_zone(&self, service: &str, cluster: usize) -> usize {

@@ -8,7 +8,7 @@ use crate::system::balancer::{Flow, flows};
 use crate::system::client::Client;
 use crate::system::replica::Shown;
 use crate::system::resources::{Backend, Group};
-use crate::world::World;
+use crate::world::{Pod, World};
 
 /// Path health may spend a few calls on tests of a faulty path.
 const TOLERANCE: f64 = 0.03;
@@ -71,7 +71,7 @@ impl Caller<'_> {
         let is_allowed = if is_routed { self.rules.allows_backend(to) } else { self.rules.allows(to) };
         // A service that is not exported stays in its cluster, and is not offered to others.
         let is_offered = to.cluster == own.cluster || (self.is_exported(to.cluster) && self.is_exported(own.cluster));
-        if !(is_allowed && is_offered && self.knows(to.cluster) && self.world.reaches_pods(own.cluster, to.cluster)) {
+        if !(is_allowed && is_offered && self.knows(to.cluster) && self.world.carries(own.cluster, to.cluster)) {
             return false;
         }
         let failing = Vec::from_iter(self.flows().into_iter().filter(|flow| flow.success < 1.0));
@@ -82,10 +82,12 @@ impl Caller<'_> {
         // and errors move calls out of their region only to named failover targets.
         let targets = self.world.failover(self.world.topologies[own.cluster], own.region);
         let is_near = to.region == own.region || targets.iter().any(|(region, _)| *region == to.region);
-        !self.rules.is_suspended()
-            && !self.rules.is_drained(to)
+        // Behind a gateway, that cluster's own path health chooses among its zones.
+        let deciding =
+            [own.cluster, if self.world.share_network(own.cluster, to.cluster) { own.cluster } else { to.cluster }];
+        deciding.iter().all(|cluster| !self.rules.is_suspended(*cluster) && !self.rules.is_drained(*cluster, to))
             && self.rules.field("capacity").is_null()
-            && (is_near || failing.iter().all(|flow| !flow.arrives))
+            && (is_near || failing.iter().all(|flow| flow.lost == 1.0))
     }
 
     /// Calls to a Pod's name go to that pod alone, and succeed while it works.
@@ -93,7 +95,8 @@ impl Caller<'_> {
         let call = &self.client.call;
         let named = self.world.listed(&call.service).find(|(_, pod)| pod.locality.cluster == call.cluster);
         let works = named.is_some_and(|(_, pod)| pod.state == PodState::Healthy && self.rules.allows(pod.locality));
-        let strays = self.destinations().flat_map(|group| &group.healthy).any(|it| named.is_none_or(|pod| it != pod.0));
+        let strays =
+            self.destinations().flat_map(|group| &group.healthy).any(|it| named.is_none_or(|pod| it.ip() != *pod.0));
         if strays || (works && self.success() < 1.0 - TOLERANCE) {
             report.once_settled(
                 Invariant::CallsSucceed,
@@ -152,16 +155,30 @@ impl Caller<'_> {
         }
     }
 
-    /// Every endpoint that is served as healthy must be listed, ready and exported.
+    /// The pods of the dialed service and its canary.
+    fn own_pods(&self) -> impl Iterator<Item = &Pod> {
+        let services = [self.client.call.service.clone(), canary_of(&self.client.call.service)];
+        self.world.pods.values().filter(move |pod| services.contains(&pod.service))
+    }
+
+    /// Every endpoint that is served as healthy must be listed, ready and exported. One of a cluster on another network is an
+    /// Envoy of the client's cluster, and stands for such a pod.
     pub fn check_endpoints(&self, report: &mut Report) {
         let groups = self.backends.iter().flat_map(|backend| &backend.groups);
         for group in groups.filter(|group| self.knows(group.locality.cluster)) {
             let is_offered =
                 group.locality.cluster == self.client.call.cluster || self.is_exported(group.locality.cluster);
+            let is_ready = |pod: &Pod| {
+                let locality = self.world.seen_from(self.client.call.cluster, pod.locality);
+                pod.removed.is_none() && pod.state.is_ready() && locality == group.locality && is_offered
+            };
             for address in &group.healthy {
-                let pod = &self.world.pods[address];
-                if pod.removed.is_some() || !pod.state.is_ready() || pod.locality != group.locality || !is_offered {
-                    let detail = format!("it is served {address} in {} as healthy: {pod:?}", group.locality);
+                let is_current = match self.world.envoys.get(&address.ip()) {
+                    Some(envoy) => envoy.locality.cluster == self.client.call.cluster && self.own_pods().any(is_ready),
+                    None => is_ready(&self.world.pods[&address.ip()]),
+                };
+                if !is_current {
+                    let detail = format!("it is served {address} in {} as healthy", group.locality);
                     report.once_settled(Invariant::Current, self.subject(), 60, detail);
                 }
             }
@@ -174,18 +191,23 @@ impl Caller<'_> {
         let has_pods = |service: &str| self.world.started(service).any(|pod| pod.locality == own);
         let route = self.world.route(call.cluster, &call.service);
         let prefers_zone = self.rules.field("locality")["preference"].as_str().is_none_or(|it| it == "Zone");
-        // A new Service cannot tell starting pods from failed ones.
-        let looks_failed = self.world.listed(&call.service).any(|(address, pod)| {
-            pod.locality == own && pod.state == PodState::Starting && self.world.starting_in_primary.contains(address)
-        });
+        // In a zone that is seen for the first time, starting pods cannot be told from failed ones.
+        let is_first_seen = |address| {
+            self.world.starting_without_history.contains(address)
+                || (route.is_some_and(|it| it.primary) && self.world.starting_in_primary.contains(address))
+        };
+        let looks_failed = self
+            .world
+            .listed(&call.service)
+            .any(|(address, pod)| pod.locality == own && pod.state == PodState::Starting && is_first_seen(address));
         let belongs = call.name != Name::Pod
-            && !(looks_failed && route.is_some_and(|it| it.primary))
+            && !looks_failed
             && has_pods(&call.service)
             && route.is_none_or(|it| {
                 self.rules.allows_backend(own) && (it.canary_percent == 0 || has_pods(&canary_of(&call.service)))
             })
             && self.rules.allows(own)
-            && !self.rules.is_drained(own)
+            && !self.rules.is_drained(own.cluster, own)
             && (prefers_zone && self.rules.field("capacity").is_null());
         let home: f64 = self.flows().iter().filter(|flow| flow.group.locality == own).map(|flow| flow.share).sum();
         belongs.then_some(home > 1.0 - TOLERANCE)

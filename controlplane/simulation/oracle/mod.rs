@@ -17,6 +17,7 @@ use self::ledger::Ledger;
 use self::rules::{Rules, covers, list};
 use crate::history::{Event, Name};
 use crate::system::System;
+use crate::system::balancer::Flow;
 use crate::system::replica::{Replica, Shown};
 
 /// Seconds after an event in which its effects are expected to begin.
@@ -216,9 +217,9 @@ fn check_drained(host: &str, shown: &Shown, callers: &[&(Caller<'_>, &Rc<Shown>)
             let Caller { client, .. } = caller;
             let has_failed = |it: &Value| it["name"] == format!("c{}", client.call.cluster) && it["state"] == "failed";
             let flows = caller.flows();
-            let landing =
-                flows.iter().filter(|it| it.arrives && covers(&drain["spec"], &client.call.service, it.group.locality));
-            let rate = f64::from(client.rate.get()) * landing.map(|flow| flow.share).sum::<f64>();
+            let landings = flows.iter().flat_map(Flow::landings);
+            let inside = landings.filter(|(to, _)| covers(&drain["spec"], &client.call.service, *to));
+            let rate = f64::from(client.rate.get()) * inside.map(|(_, share)| share).sum::<f64>();
             if rate >= 1.0 && !list(&shown.status["clusters"]).iter().any(has_failed) {
                 let subject = format!("{} at {host}, client {}", drain["metadata"]["name"], client.number);
                 // 5 s, and one for the age of what the replica has shown.

@@ -64,19 +64,19 @@ impl<'a> Rules<'a> {
         self.allows(to) && names_region(&self.levels[2]["locality"], to)
     }
 
-    /// Whether a Drain or a local drain, in any phase but the last, covers calls to `to`.
-    pub fn is_drained(&self, to: Locality) -> bool {
+    /// Whether a Drain or a local drain of `cluster`, in any phase but the last, covers calls to `to`.
+    pub fn is_drained(&self, cluster: usize, to: Locality) -> bool {
         let drains = list(&self.shown.policies["items"]).iter().filter(|item| item["status"]["phase"] != "Ended");
-        drains.map(|item| &item["spec"]).chain(self.overrides()).any(|spec| covers(spec, &self.call.service, to))
+        drains.map(|item| &item["spec"]).chain(self.overrides(cluster)).any(|spec| covers(spec, &self.call.service, to))
     }
 
-    pub fn is_suspended(&self) -> bool {
-        self.overrides().any(|it| it["kind"] == "suspension")
+    pub fn is_suspended(&self, cluster: usize) -> bool {
+        self.overrides(cluster).any(|it| it["kind"] == "suspension")
     }
 
-    fn overrides(&self) -> impl Iterator<Item = &'a Value> {
-        let own = format!("c{}", self.client.cluster);
-        list(&self.shown.status["overrides"]).iter().filter(move |it| it["cluster"] == own)
+    fn overrides(&self, cluster: usize) -> impl Iterator<Item = &'a Value> {
+        let name = format!("c{cluster}");
+        list(&self.shown.status["overrides"]).iter().filter(move |it| it["cluster"] == name)
     }
 }
 

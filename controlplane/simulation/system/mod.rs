@@ -1,16 +1,19 @@
-//! The system under test: real control planes and model clients on turmoil's hosts, in simulated time.
+//! The system under test: real control planes, and model clients and Envoys, on turmoil's hosts, in simulated time.
 
 pub mod balancer;
 pub mod client;
 mod clock;
 mod disk;
+pub mod envoy;
 #[path = "../../tests/integration/fleet/lease.rs"]
 mod lease;
 mod net;
 pub mod replica;
 pub mod resources;
+mod tally;
 #[path = "../../tests/integration/common/net.rs"]
 mod turmoil_net;
+mod xds;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -29,10 +32,12 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
 use self::client::Client;
+use self::envoy::Envoy;
 use self::net::{Backends, ClusterNet};
 use self::replica::{Replica, Request, Response};
+use self::tally::Forwarded;
 use crate::documents;
-use crate::history::{Call, Event, History, Stop};
+use crate::history::{Call, EnvoyState, Event, History, Stop};
 use crate::world::World;
 
 const TICK: Duration = Duration::from_millis(20);
@@ -43,6 +48,8 @@ pub struct System {
     /// By cluster.
     pub replicas: Vec<Vec<Rc<Replica>>>,
     pub clients: BTreeMap<usize, Rc<Client>>,
+    envoys: Vec<Rc<Envoy>>,
+    forwarded: Rc<RefCell<Forwarded>>,
     backends: Arc<Mutex<Backends>>,
     began: Timestamp,
     rng: StdRng,
@@ -63,8 +70,8 @@ impl System {
         let certificates = folder.path().join("certificates");
         certs::dev(&certificates, &topology, &[], began).unwrap();
         let (world, rng) = (Arc::new(Mutex::new(world)), StdRng::seed_from_u64(history.seed));
-        let (replicas, clients, backends) = Default::default();
-        let mut this = Self { sim, world, replicas, clients, backends, began, rng, folder };
+        let (replicas, clients, envoys, forwarded, backends) = Default::default();
+        let mut this = Self { sim, world, replicas, clients, envoys, forwarded, backends, began, rng, folder };
         for (cluster, spec) in history.clusters.iter().enumerate() {
             let folder = this.folder.path().join(cluster.to_string());
             std::fs::create_dir_all(folder.join("manifests")).unwrap();
@@ -89,8 +96,26 @@ impl System {
             let replicas = replicas.collect();
             this.replicas.push(replicas);
         }
+        this.start_envoys(&certificates, &topology);
         this.write_files();
         this
+    }
+
+    fn start_envoys(&mut self, certificates: &Path, topology: &Topology) {
+        let envoys = Vec::from_iter(self.world.lock().envoys.iter().map(|(address, it)| (*address, it.locality)));
+        if !envoys.is_empty() {
+            certs::dev_gateways(certificates, topology, self.began).unwrap();
+        }
+        for (address, locality) in envoys {
+            let files =
+                certs::gateway_files(certificates, &ClusterName::new(format!("c{}", locality.cluster)).unwrap());
+            let server = self.replicas[locality.cluster][0].credentials.id().clone();
+            let tls = Credentials::from_files(&files).unwrap().client(server).unwrap();
+            let (net, forwarded) = (self.net(locality.cluster), self.forwarded.clone());
+            let envoy = Rc::new(Envoy { address, locality, net, tls, forwarded });
+            self.envoys.push(envoy.clone());
+            self.sim.host(envoy.host(), move || envoy.clone().run());
+        }
     }
 
     fn net(&self, cluster: usize) -> ClusterNet {
@@ -129,6 +154,11 @@ impl System {
         }
         let ready = |all: &Vec<Rc<Replica>>| all.iter().filter(|it| it.state.ready.get()).map(|it| it.number).collect();
         self.backends.lock().ready = self.replicas.iter().map(ready).collect();
+        for (cluster, all) in self.replicas.iter().enumerate() {
+            if all.iter().any(|it| it.state.has_lost_data.get()) && !all.iter().any(|it| it.state.ready.get()) {
+                self.world.lock().lose_history(cluster);
+            }
+        }
         while self.sim.elapsed() < Duration::from_secs(now + 1) {
             for replica in self.all_replicas() {
                 let skew = skews.get(&replica.net.cluster).copied().unwrap_or(0);
@@ -142,7 +172,17 @@ impl System {
 
     /// Carries out an event that needs no admin request.
     pub fn apply(&mut self, event: &Event) {
+        let stopped = |world: &World| Vec::from_iter(world.envoys.values().map(|it| it.state == EnvoyState::Stopped));
+        let before = stopped(&self.world.lock());
         self.world.lock().apply(event);
+        let now = stopped(&self.world.lock());
+        for (envoy, change) in self.envoys.iter().zip(before.into_iter().zip(now)) {
+            match change {
+                (false, true) => self.sim.crash(envoy.host()),
+                (true, false) => self.sim.bounce(envoy.host()),
+                _ => {}
+            }
+        }
         match event {
             Event::Call { client, call, rate } => self.call(*client, call, *rate),
             Event::Restart { cluster, replica, how, seconds } => self.stop(*cluster, *replica, *how, *seconds),
@@ -182,6 +222,7 @@ impl System {
             backends: RefCell::default(),
             replica: None.into(),
             rng: StdRng::seed_from_u64(self.rng.random()).into(),
+            forwarded: self.forwarded.clone(),
         });
         self.sim.client(format!("client-{number}"), client.clone().run());
         self.clients.insert(number, client);
@@ -195,6 +236,7 @@ impl System {
         self.wire();
         self.sim.crash(replica.host());
         state.ready.set(false);
+        state.has_lost_data.update(|lost| lost || !matches!(how, Stop::Kill | Stop::PowerCut));
         state.shown.take();
         state.requests.take();
         match how {
@@ -212,7 +254,9 @@ impl System {
         let replicas =
             self.all_replicas().map(|it| (it.host(), it.net.cluster, it.state.down.get().is_some_and(|it| it.1)));
         let clients = self.clients.values().map(|it| (format!("client-{}", it.number), it.call.cluster, false));
-        let hosts = Vec::from_iter(replicas.chain(clients));
+        let is_silent = |envoy: &Envoy| world.envoys[&envoy.address].state == EnvoyState::Silent;
+        let envoys = self.envoys.iter().map(|it| (it.host(), it.net.cluster, is_silent(it)));
+        let hosts = Vec::from_iter(replicas.chain(clients).chain(envoys));
         for (from, source, is_off) in &hosts {
             for (to, destination, other_is_off) in hosts.iter().filter(|(to, ..)| to != from) {
                 let (from, to) = (from.as_str(), to.as_str());

@@ -1,4 +1,4 @@
-//! The network of one cluster's programs: turmoil's sockets, with Kubernetes Services and the model's pods added.
+//! The network of one cluster's programs: turmoil's sockets, with Kubernetes Services and the model's pods and Envoys added.
 
 use std::future::pending;
 use std::io;
@@ -9,9 +9,14 @@ use std::time::Duration;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use portolan_federation::net::{BoxStream, Listener, Net};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::turmoil_net::SimNet;
+use crate::history::EnvoyState;
 use crate::world::World;
+
+/// The port of an Envoy at which control planes probe it.
+const HEALTH_PORT: u16 = 15021;
 
 /// The hosts behind each cluster's Services.
 #[derive(Default)]
@@ -41,6 +46,36 @@ pub struct ClusterNet {
     pub backends: Arc<Mutex<Backends>>,
 }
 
+impl ClusterNet {
+    /// Whether packets reach the pod or Envoy at `address`, and whether it listens. `None` if there is neither.
+    fn connects(&self, address: SocketAddr) -> Option<(bool, bool)> {
+        let world = self.world.lock();
+        if let Some(envoy) = world.envoys.get(&address.ip()) {
+            let reached =
+                envoy.state != EnvoyState::Silent && world.are_connected(self.cluster, envoy.locality.cluster);
+            return Some((reached, envoy.forwarding.listening.contains(&address.port())));
+        }
+        let reached = world.reaches_pods(self.cluster, world.pods.get(&address.ip())?.locality.cluster);
+        Some((reached, world.listening(address.ip()).is_some()))
+    }
+
+    /// A connection on which an Envoy answers `/ready` itself, and passes `/clusters/NAME` on to that cluster's gateway.
+    fn answer_probe(&self, envoy: SocketAddr) -> BoxStream {
+        let ((near, mut far), world) = (tokio::io::duplex(256), self.world.clone());
+        tokio::spawn(async move {
+            let mut request = [0; 256];
+            let length = far.read(&mut request).await?;
+            let path = str::from_utf8(&request[..length]).unwrap().split(' ').nth(1).unwrap_or_default();
+            let works = path.strip_prefix("/clusters/c").map_or(path == "/ready", |to| {
+                let world = world.lock();
+                world.peers_of(&world.envoys[&envoy.ip()], to.parse().unwrap()).next().is_some()
+            });
+            far.write_all(if works { b"HTTP/1.1 200" } else { b"HTTP/1.1 503" }).await
+        });
+        Box::new(near)
+    }
+}
+
 #[async_trait]
 impl Net for ClusterNet {
     async fn dial(&self, address: &str) -> io::Result<BoxStream> {
@@ -49,16 +84,13 @@ impl Net for ClusterNet {
             let replica = self.backends.lock().next(cluster).unwrap_or(0);
             return SimNet.dial(&format!("{}:{port}", host(cluster, replica))).await;
         }
-        let pod = address.parse::<SocketAddr>().ok().and_then(|address| {
-            let world = self.world.lock();
-            let reached = world.reaches_pods(self.cluster, world.pods.get(&address.ip())?.locality.cluster);
-            Some((reached, world.listening(address.ip()).is_some()))
-        });
-        let Some((reached, listens)) = pod else { return SimNet.dial(address).await };
+        let modeled = address.parse::<SocketAddr>().ok().and_then(|to| Some((to, self.connects(to)?)));
+        let Some((to, (reached, listens))) = modeled else { return SimNet.dial(address).await };
         tokio::time::sleep(Duration::from_millis(10)).await;
         match (reached, listens) {
             (false, _) => pending().await,
             (true, false) => Err(io::ErrorKind::ConnectionRefused.into()),
+            (true, true) if to.port() == HEALTH_PORT => Ok(self.answer_probe(to)),
             (true, true) => Ok(Box::new(tokio::io::empty())),
         }
     }

@@ -10,11 +10,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
 use hyper_util::rt::TokioIo;
-use portolan_controlplane::config::{Config, SourceFrom, TopologyFrom, XdsPort};
+use portolan_controlplane::config::{Config, PlaintextPort, SourceFrom, TopologyFrom, XdsPort};
 use portolan_controlplane::publishing::PublisherFrom;
 use portolan_federation::PeerPort;
 use portolan_federation::disk::Disk as _;
-use portolan_federation::tls::Credentials;
+use portolan_federation::tls::{ClientCertificates, Credentials};
 use portolan_topology::names::{ClusterName, NodeName};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
@@ -27,6 +27,7 @@ use super::lease::SimLease;
 use super::net::{ClusterNet, host};
 
 pub const XDS_PORT: u16 = 7444;
+pub const PLAINTEXT_PORT: u16 = 7445;
 const ADMIN_PORT: u16 = 7480;
 
 /// The HTTP status and the body of an admin response.
@@ -72,6 +73,8 @@ pub struct State {
     /// When a stopped replica starts again, and whether its machine is off until then.
     pub down: Cell<Option<(u64, bool)>>,
     pub ready: Cell<bool>,
+    /// Whether its disk has lost something since it was last ready.
+    pub has_lost_data: Cell<bool>,
     pub shown: RefCell<Option<Rc<Shown>>>,
     pub requests: RefCell<Option<mpsc::UnboundedSender<Request>>>,
 }
@@ -98,8 +101,11 @@ impl Replica {
             source: SourceFrom::Files(self.folder.join("manifests")),
             credentials: self.credentials.clone(),
             peers: PeerPort::At(at(7443)),
-            xds: XdsPort { address: at(XDS_PORT), tls: None },
-            plaintext: None,
+            xds: XdsPort { address: at(XDS_PORT), tls: Some(ClientCertificates::Required) },
+            plaintext: Some(PlaintextPort {
+                address: at(PLAINTEXT_PORT),
+                from: vec!["192.168.0.0/16".parse().unwrap()],
+            }),
             admin: at(ADMIN_PORT),
             metrics: at(7481),
         }
@@ -127,6 +133,7 @@ impl Replica {
         let observe = async {
             readiness.wait().await;
             self.state.ready.set(true);
+            self.state.has_lost_data.set(false);
             let mut second = tokio::time::interval(Duration::from_secs(1));
             loop {
                 second.tick().await;

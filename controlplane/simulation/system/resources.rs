@@ -1,11 +1,12 @@
 //! The xDS resources of one channel, as a gRPC library keeps them. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::SocketAddr;
 
 use envoy_types::pb::envoy::config::cluster::v3::Cluster;
 use envoy_types::pb::envoy::config::core::v3::address::Address;
-use envoy_types::pb::envoy::config::core::v3::{HealthStatus, Locality as XdsLocality};
+use envoy_types::pb::envoy::config::core::v3::socket_address::PortSpecifier;
+use envoy_types::pb::envoy::config::core::v3::{Address as XdsAddress, HealthStatus, Locality as XdsLocality};
 use envoy_types::pb::envoy::config::endpoint::v3::lb_endpoint::HostIdentifier;
 use envoy_types::pb::envoy::config::endpoint::v3::{ClusterLoadAssignment, LbEndpoint};
 use envoy_types::pb::envoy::config::listener::v3::Listener;
@@ -17,6 +18,7 @@ use envoy_types::pb::envoy::extensions::filters::network::http_connection_manage
 use envoy_types::pb::envoy::service::discovery::v3::DiscoveryResponse;
 use prost::Message;
 
+use super::xds::Names;
 use crate::history::Locality;
 
 pub const TYPES: [&str; 4] = [
@@ -42,7 +44,7 @@ pub struct Group {
     pub locality: Locality,
     pub priority: u32,
     pub weight: f64,
-    pub healthy: Vec<IpAddr>,
+    pub healthy: Vec<SocketAddr>,
 }
 
 #[derive(Default)]
@@ -56,9 +58,6 @@ pub struct Resources {
 
 impl Resources {
     pub fn accept(&mut self, response: &DiscoveryResponse) {
-        fn decoded<M: Message + Default>(response: &DiscoveryResponse) -> impl Iterator<Item = M> {
-            response.resources.iter().map(|any| M::decode(&*any.value).unwrap())
-        }
         match TYPES.iter().position(|it| *it == response.type_url).unwrap() {
             0 => {
                 let manager = decoded::<Listener>(response).find_map(|it| it.api_listener?.api_listener);
@@ -81,7 +80,7 @@ impl Resources {
     }
 
     /// The names to subscribe to, by index into [`TYPES`]. Forgets all other resources.
-    pub fn subscriptions(&mut self, dialed: &str) -> [BTreeSet<String>; 4] {
+    pub fn subscriptions(&mut self, dialed: &str) -> Names {
         let routes: BTreeSet<_> = match &self.listener {
             Some(RouteSpecifier::Rds(rds)) => [rds.route_config_name.clone()].into(),
             _ => BTreeSet::new(),
@@ -130,13 +129,18 @@ impl Resources {
     }
 }
 
+pub fn decoded<M: Message + Default>(response: &DiscoveryResponse) -> impl Iterator<Item = M> {
+    response.resources.iter().map(|any| M::decode(&*any.value).unwrap())
+}
+
 /// Panics at an assignment that gRPC would NACK.
-fn groups(assignment: ClusterLoadAssignment) -> (String, Vec<Group>) {
+pub fn groups(assignment: ClusterLoadAssignment) -> (String, Vec<Group>) {
     let groups = Vec::from_iter(assignment.endpoints.iter().map(|group| {
         let name = group.locality.clone().unwrap();
         let healthy = group.lb_endpoints.iter().filter(|endpoint| endpoint.health_status() == HealthStatus::Healthy);
         Group {
-            locality: Locality::parse(&name.zone, &name.sub_zone).unwrap_or_else(|| panic!("no such {name:?}")),
+            locality: Locality::parse(&name.region, &name.zone, &name.sub_zone)
+                .unwrap_or_else(|| panic!("no such {name:?}")),
             name,
             priority: group.priority,
             weight: group.load_balancing_weight.map_or(0.0, |weight| weight.value.into()),
@@ -152,10 +156,15 @@ fn groups(assignment: ClusterLoadAssignment) -> (String, Vec<Group>) {
     (assignment.cluster_name, groups)
 }
 
-fn address(endpoint: &LbEndpoint) -> IpAddr {
+fn address(endpoint: &LbEndpoint) -> SocketAddr {
     let Some(HostIdentifier::Endpoint(endpoint)) = &endpoint.host_identifier else { panic!("{endpoint:?}") };
-    match endpoint.address.as_ref().and_then(|address| address.address.as_ref()) {
-        Some(Address::SocketAddress(socket)) => socket.address.parse().unwrap(),
-        _ => panic!("{endpoint:?}"),
-    }
+    socket(endpoint.address.as_ref())
+}
+
+pub fn socket(address: Option<&XdsAddress>) -> SocketAddr {
+    let Some(Address::SocketAddress(socket)) = address.and_then(|it| it.address.as_ref()) else {
+        panic!("{address:?}")
+    };
+    let Some(PortSpecifier::PortValue(port)) = socket.port_specifier else { panic!("{socket:?}") };
+    SocketAddr::new(socket.address.parse().unwrap(), port.try_into().unwrap())
 }

@@ -1,0 +1,97 @@
+//! The ADS and LRS streams of a model client or Envoy.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use envoy_types::pb::envoy::config::core::v3::Node;
+use envoy_types::pb::envoy::config::endpoint::v3::ClusterStats;
+use envoy_types::pb::envoy::service::discovery::v3::aggregated_discovery_service_client::AggregatedDiscoveryServiceClient;
+use envoy_types::pb::envoy::service::discovery::v3::{DiscoveryRequest, DiscoveryResponse};
+use envoy_types::pb::envoy::service::load_stats::v3::LoadStatsRequest;
+use envoy_types::pb::envoy::service::load_stats::v3::load_reporting_service_client::LoadReportingServiceClient;
+use hyper_util::rt::TokioIo;
+use portolan_federation::net::Net as _;
+use portolan_federation::tls;
+use rustls::ClientConfig;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::UnboundedReceiverStream;
+use tonic::transport::{Channel, Endpoint, Uri};
+
+use super::net::{ClusterNet, host};
+use super::replica::{PLAINTEXT_PORT, XDS_PORT};
+use super::resources::TYPES;
+
+/// The names to subscribe to, by index into [`TYPES`].
+pub type Names = [BTreeSet<String>; 4];
+/// Subscribes to all resources of a type. It is sent as an empty list, as Envoy does.
+pub const WILDCARD: &str = "*";
+
+/// Connects to a replica of the cluster of `net`.
+pub async fn connect(net: &ClusterNet, replica: usize, tls: Option<Arc<ClientConfig>>) -> turmoil::Result<Channel> {
+    let port = if tls.is_some() { XDS_PORT } else { PLAINTEXT_PORT };
+    let (net, address) = (net.clone(), format!("{}:{port}", host(net.cluster, replica)));
+    let dial = tower::service_fn(move |_: Uri| {
+        let (net, address, tls) = (net.clone(), address.clone(), tls.clone());
+        let dial = async move {
+            match tls {
+                Some(config) => tls::dial(&net, config, &address).await,
+                None => net.dial(&address).await,
+            }
+        };
+        async { Ok::<_, io::Error>(TokioIo::new(tokio::time::timeout(Duration::from_secs(3), dial).await??)) }
+    });
+    let endpoint = Endpoint::from_static("http://portolan").http2_keep_alive_interval(Duration::from_secs(10));
+    Ok(endpoint.keep_alive_timeout(Duration::from_secs(5)).connect_with_connector(dial).await?)
+}
+
+/// Runs an ADS stream until it fails. `accept` gives the names to subscribe to: at first, and after each response.
+pub async fn subscribe(
+    channel: Channel,
+    node: Node,
+    mut accept: impl FnMut(Option<&DiscoveryResponse>) -> Names,
+) -> turmoil::Result {
+    let (sender, outgoing) = mpsc::unbounded_channel();
+    let mut requests = TYPES.map(|url| DiscoveryRequest { type_url: url.to_owned(), ..Default::default() });
+    let (mut node, mut sent) = (Some(node), Names::default());
+    // Sends each request whose names have changed, and the ACK of `response`.
+    let mut answer = |response: Option<DiscoveryResponse>| {
+        let names = accept(response.as_ref());
+        for ((request, names), sent) in requests.iter_mut().zip(names).zip(&mut sent) {
+            let answered = response.as_ref().filter(|it| it.type_url == request.type_url);
+            if let Some(response) = answered {
+                (request.version_info, request.response_nonce) =
+                    (response.version_info.clone(), response.nonce.clone());
+            }
+            if *sent != names || answered.is_some() {
+                request.resource_names = names.iter().filter(|name| *name != WILDCARD).cloned().collect();
+                *sent = names;
+                let _ = sender.send(DiscoveryRequest { node: node.take(), ..request.clone() });
+            }
+        }
+    };
+    answer(None);
+    let mut service = AggregatedDiscoveryServiceClient::new(channel);
+    let mut responses = service.stream_aggregated_resources(UnboundedReceiverStream::new(outgoing)).await?.into_inner();
+    while let Some(response) = responses.message().await? {
+        answer(Some(response));
+    }
+    Err("the stream ended".into())
+}
+
+/// Runs an LRS stream until it fails. `calls` gives the calls of that many seconds.
+pub async fn report(channel: Channel, node: Node, mut calls: impl FnMut(u64) -> Vec<ClusterStats>) -> turmoil::Result {
+    let (sender, outgoing) = mpsc::unbounded_channel();
+    sender.send(LoadStatsRequest { node: Some(node), cluster_stats: Vec::new() })?;
+    let mut service = LoadReportingServiceClient::new(channel);
+    let mut responses = service.stream_load_stats(UnboundedReceiverStream::new(outgoing)).await?.into_inner();
+    let interval = responses.message().await?.and_then(|it| it.load_reporting_interval).ok_or("no interval")?;
+    let seconds = interval.seconds.unsigned_abs();
+    loop {
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        let mut cluster_stats = calls(seconds);
+        cluster_stats.iter_mut().for_each(|stats| stats.load_report_interval = Some(interval));
+        sender.send(LoadStatsRequest { node: None, cluster_stats })?;
+    }
+}
