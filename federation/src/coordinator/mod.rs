@@ -387,7 +387,12 @@ impl Coordinator {
             }
         }
         for cluster in self.detector.states().keys().cloned().collect::<Vec<_>>() {
-            if let Some(publisher) = self.merger.check_inventory(&cluster, self.detector.publisher(&cluster), now) {
+            // A state that is still arriving cannot match, and rereading it would only slow the transfer.
+            let is_arriving = |publisher: &_| {
+                seen.iter().any(|it| it.cluster == cluster && it.publisher == *publisher && it.is_far_behind())
+            };
+            let publisher = self.detector.publisher(&cluster).filter(|publisher| !is_arriving(publisher));
+            if let Some(publisher) = self.merger.check_inventory(&cluster, publisher, now) {
                 self.reconcile(&cluster, node.state(&cluster, publisher).await);
             }
         }

@@ -12,11 +12,15 @@
 //!    starts later never fetches it.
 //! 4. While a cluster is sending us its own large state, that generation is declined from the others. They would all send the
 //!    same part of it, ahead of their own changes.
+//! 5. A part of a large state is not sent to a peer twice in quick succession. A busy peer sends several digests before it has
+//!    read the answer to the first, and the copies would make it busier.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use chitchat::{ChitchatId, Deserializable, Serializable};
+use tokio::time::Instant;
 
 /// How much of one generation's state the sender of a digest has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,9 +34,11 @@ pub(super) struct Entry {
 const DECLINED: Entry = Entry { heartbeat: 0, last_gc_version: u64::MAX, max_version: u64::MAX };
 
 /// A state is large if this many of its values are missing, which is about what one delta carries.
-const LARGE: u64 = 2000;
+pub(super) const LARGE: u64 = 2000;
 /// A peer that has sent a full delta counts as sending for this many of our digests, or until a smaller delta.
 const SENDING_DIGESTS: u8 = 16;
+/// When a part of a large state is sent again, because the first copy may have been dropped.
+const REPEAT_AFTER: Duration = Duration::from_secs(2);
 
 /// An entry for each generation: one run of one cluster's publisher.
 pub(super) type Digest = BTreeMap<ChitchatId, Entry>;
@@ -65,21 +71,21 @@ pub(super) fn write<D: Deserializable>(digest: &Digest) -> anyhow::Result<D> {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Filter {
     /// The generations in chitchat's last digest, which are those that it would put into a delta.
-    offered: BTreeSet<ChitchatId>,
+    offered: Digest,
     /// The generations that each peer last offered and that we did not list at the time.
     unlisted: BTreeMap<SocketAddr, Vec<ChitchatId>>,
     /// The generation and version of each peer's own state, according to that peer.
     own: BTreeMap<SocketAddr, (ChitchatId, u64)>,
     /// The peers whose last delta was full, and for how many more digests that counts.
     sending: BTreeMap<SocketAddr, u8>,
+    /// The large states that each peer lacked in the last digest that was answered, and when that was.
+    answered: BTreeMap<SocketAddr, (Vec<(ChitchatId, u64)>, Instant)>,
 }
 
 impl Filter {
     /// Edits chitchat's digest before it is sent to `peer`.
     pub(super) fn outgoing(&mut self, peer: SocketAddr, digest: &mut Digest) {
-        if !self.offered.iter().eq(digest.keys()) {
-            self.offered = digest.keys().cloned().collect();
-        }
+        self.offered.clone_from(digest);
         let newest = Newest::of(digest.keys());
         digest.retain(|id, _| !newest.replaces(id));
         decline(digest, self.unlisted.get(&peer).into_iter().flatten());
@@ -101,16 +107,29 @@ impl Filter {
     /// Edits a digest from `peer` before chitchat reads it.
     pub(super) fn incoming(&mut self, peer: SocketAddr, digest: &mut Digest) {
         digest.retain(|_, entry| *entry != DECLINED);
-        let newest = Newest::of(digest.keys().chain(&self.offered));
+        let newest = Newest::of(digest.keys().chain(self.offered.keys()));
         let unlisted = digest
             .iter()
-            .filter(|(id, entry)| entry.max_version > 0 && (newest.replaces(id) || !self.offered.contains(id)));
+            .filter(|(id, entry)| entry.max_version > 0 && (newest.replaces(id) || !self.offered.contains_key(id)));
         self.unlisted.insert(peer, unlisted.map(|(id, _)| id.clone()).collect());
         digest.retain(|id, _| !newest.replaces(id));
         if let Some((id, entry)) = digest.iter().find(|(id, _)| id.gossip_advertise_addr == peer) {
             self.own.insert(peer, (id.clone(), entry.max_version));
         }
-        decline(digest, &self.offered);
+        decline(digest, self.offered.keys());
+    }
+
+    /// Declines the large states in a digest from `peer`, if it asks for the same parts that were just sent.
+    pub(super) fn decline_repeats(&mut self, peer: SocketAddr, digest: &mut Digest, now: Instant) {
+        let is_large = |(id, theirs): &(&ChitchatId, &Entry)| {
+            self.offered.get(*id).is_some_and(|ours| theirs.max_version.saturating_add(LARGE) < ours.max_version)
+        };
+        let asked = Vec::from_iter(digest.iter().filter(is_large).map(|(id, entry)| (id.clone(), entry.max_version)));
+        if self.answered.get(&peer).is_some_and(|(before, at)| *before == asked && now < *at + REPEAT_AFTER) {
+            digest.extend(asked.into_iter().map(|(id, _)| (id, DECLINED)));
+        } else {
+            self.answered.insert(peer, (asked, now));
+        }
     }
 }
 
@@ -199,5 +218,22 @@ mod tests {
         assert!(asks(&mut filter, 1) && !asks(&mut filter, 2));
         (0..SENDING_DIGESTS).for_each(|_| _ = asks(&mut filter, 1));
         assert!(asks(&mut filter, 2), "the owner has gone silent");
+    }
+
+    #[test]
+    fn a_part_of_a_large_state_is_repeated_only_after_a_while() {
+        let (mut filter, start) = (Filter::default(), Instant::now());
+        let at = |max_version| Entry { max_version, ..HELD };
+        filter.outgoing(address(9), &mut digest(&[(1, 64, at(10 * LARGE)), (2, 64, at(7))]));
+        let mut is_sent = |peer, version, seconds| {
+            let theirs = digest(&[(1, 64, at(version)), (2, 64, HELD)]);
+            let read = edited(theirs.clone(), |d| {
+                filter.decline_repeats(address(peer), d, start + seconds * REPEAT_AFTER / 2)
+            });
+            assert!(read == theirs || read == digest(&[(1, 64, DECLINED), (2, 64, HELD)]), "small changes always pass");
+            read == theirs
+        };
+        assert!(is_sent(9, 0, 0) && !is_sent(9, 0, 1) && is_sent(8, 0, 1));
+        assert!(is_sent(9, LARGE, 1) && !is_sent(9, LARGE, 2) && is_sent(9, LARGE, 3));
     }
 }

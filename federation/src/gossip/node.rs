@@ -10,7 +10,7 @@ use portolan_topology::names::ClusterName;
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::Instant;
 
-use super::digest::Filter;
+use super::digest::{Filter, LARGE};
 use super::publish::Outgoing;
 use super::state::Incoming;
 use super::transport::{Inbox, Observed, PeerTransport, address_of};
@@ -67,6 +67,13 @@ pub(crate) struct Seen {
     pub(crate) version: u64,
     /// The highest version that a peer announced since the last `Node::generations`; 0 if none did.
     pub(crate) announced: u64,
+}
+
+impl Seen {
+    /// Whether more than one delta of its state has yet to arrive.
+    pub(crate) fn is_far_behind(&self) -> bool {
+        self.version.saturating_add(LARGE) < self.announced
+    }
 }
 
 /// What outlives a chitchat instance: the peer transport, and the channel of changes to the coordinator.

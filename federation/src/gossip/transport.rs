@@ -13,6 +13,7 @@ use chitchat::transport::{Socket, Transport};
 use chitchat::{ChitchatId, ChitchatMessage, Deserializable, Serializable};
 use portolan_topology::names::ClusterName;
 use tokio::sync::{Mutex, mpsc};
+use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::digest::{self, Filter};
@@ -119,6 +120,7 @@ fn decode(
         let mut entries = digest::read(digest)?;
         if let Some(filter) = filter {
             filter.incoming(address_of(from), &mut entries);
+            filter.decline_repeats(address_of(from), &mut entries, Instant::now());
             *digest = digest::write(&entries)?;
         }
         for (id, version) in digest::versions(entries) {
