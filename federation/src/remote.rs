@@ -55,7 +55,8 @@ pub(crate) fn update_service(
 ) -> bool {
     let before = cluster.services.get(id);
     let zones = gossip.counts(id).map(|(zone, _, counts)| {
-        (zone.clone(), zone_state(&counts, before.and_then(|before| before.zones.get(zone)), now))
+        let state = zone_state(&counts, before.and_then(|before| before.zones.get(&zone)), now);
+        (zone, state)
     });
     // Endpoint counts without ports belong to a service whose ports have not arrived yet.
     let service = match gossip.get(&Key::Ports(id.clone())) {
@@ -85,7 +86,7 @@ fn hash(service: &RemoteService) -> u64 {
 /// Updates the demand of `cluster` for the service `id`, and returns whether it differs.
 pub(crate) fn update_demand(cluster: &mut RemoteCluster, id: &ServiceId, gossip: &GossipState) -> bool {
     let demand = gossip.demand(id).filter(|(_, rate)| rate.is_finite());
-    replace_rates(&mut cluster.demand, id, demand.map(|(zone, rate)| (zone.clone(), rate.max(0.0))).collect())
+    replace_rates(&mut cluster.demand, id, demand.map(|(zone, rate)| (zone, rate.max(0.0))).collect())
 }
 
 /// The demand for one service, by source zone.
@@ -108,7 +109,7 @@ pub(crate) fn replace_rates(demand: &mut Demand, id: &ServiceId, new: Rates) -> 
 /// Every service that `gossip` or `cluster` mention.
 pub(crate) fn all_services(cluster: &RemoteCluster, gossip: &GossipState) -> BTreeSet<ServiceId> {
     let listed = cluster.services.keys().chain(cluster.demand.keys().map(|(service, _)| service));
-    listed.chain(gossip.raw().filter_map(|(key, _)| key.service())).cloned().collect()
+    listed.chain(gossip.services()).cloned().collect()
 }
 
 fn about(gossip: &GossipState) -> Option<proto::About> {

@@ -2,6 +2,7 @@
 //! and written in the background, so a slow disk does not block the coordinator. Peers can supply all of them again, so an
 //! unreadable one is ignored.
 
+use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::io;
@@ -80,11 +81,12 @@ impl Records {
     }
 
     /// The stored form of gossiped values.
-    pub(crate) fn encode_gossip<'a>(values: impl Iterator<Item = (&'a Key, &'a [u8])>) -> Vec<u8> {
+    pub(crate) fn encode_gossip<'a>(values: impl Iterator<Item = (impl Borrow<Key>, &'a [u8])>) -> Vec<u8> {
         // The values are appended as fields of the message. Built whole, it would take three times the memory of its bytes.
         let mut bytes = proto::StoredFacts { format: FORMAT, ..Default::default() }.encode_to_vec();
         let mut text = String::new();
         for (key, raw) in values {
+            let key = key.borrow();
             text.clear();
             let _ = write!(text, "{key}");
             let fields = [(1, text.as_bytes()), (2, raw)];
@@ -205,7 +207,11 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let disk = Arc::new(crate::disk::DirDisk::open(folder.path(), "test").unwrap());
         let (records, epoch) = (Records::new(disk.clone()), Records::epoch_record(64).1.unwrap());
-        let written = [(EPOCH, epoch), ("facts/b", Records::encode_gossip([].into_iter())), ("lists/b", vec![8, 1])];
+        let written = [
+            (EPOCH, epoch),
+            ("facts/b", Records::encode_gossip(GossipState::default().raw())),
+            ("lists/b", vec![8, 1]),
+        ];
         written.iter().for_each(|(record, bytes)| disk.write(record, bytes).unwrap());
         let read = || (records.epoch(), records.gossip().unwrap().len(), records.all("lists/").unwrap().len());
         assert_eq!(read(), (64, 1, 1));

@@ -11,6 +11,7 @@ pub(crate) mod publish;
 pub(crate) mod state;
 mod transport;
 pub(crate) mod value;
+mod values;
 
 #[cfg(any(test, feature = "fuzz"))]
 pub(crate) use transport::fuzz_message;

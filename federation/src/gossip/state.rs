@@ -2,34 +2,27 @@
 //!
 //! Pure: no clock, no I/O. Receivers that have all values converge, whatever the order of arrival.
 
-use std::collections::btree_map::Entry;
+use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use portolan_topology::names::{ClusterName, ServiceId, ZoneName};
-use prost::Message;
 
 use super::key::Key;
-use super::value::{ServiceStamp, Sum, Version, service_of_counts, version};
+use super::value::{ServiceStamp, Sum, Version, version};
+use super::values::{COUNTS, DEMAND, Held, Values};
 use crate::proto;
 use crate::proto::value::Body;
 
 type Zone = Option<ZoneName>;
 
-/// A stored value.
+/// The newest inventory.
 #[derive(Debug, Clone, PartialEq)]
-struct Held {
+struct Inventory {
     version: Version,
-    /// As it was received: fields that only a newer peer knows are kept. Decoded, it would take three times the memory.
     raw: Box<[u8]>,
-    /// False for a tombstone.
-    live: bool,
-}
-
-impl Held {
-    fn body(&self) -> Option<Body> {
-        self.live.then(|| proto::Value::decode(&*self.raw).ok()?.body).flatten()
-    }
+    /// Its count and hash.
+    sum: Sum,
 }
 
 /// The gossiped state of one cluster.
@@ -37,11 +30,10 @@ impl Held {
 pub(crate) struct GossipState {
     /// The newest known publisher.
     publisher: proto::Publisher,
-    held: BTreeMap<Key, Held>,
+    held: Values,
     /// The count and hash of the newest publisher's values, computed as in its inventory.
     sum: Sum,
-    /// The newest inventory, and its count and hash.
-    inventory: Option<(Held, Sum)>,
+    inventory: Option<Inventory>,
     /// The version of the last matching inventory. State is complete up to here: a key that is not held does not exist.
     floor: Version,
     /// The same for records. They may be missing while the rest is complete, if that came through release 0.1.0.
@@ -87,7 +79,7 @@ impl GossipState {
     /// Reconciles the held values with `all`, the newest publisher's full state, when they keep mismatching its
     /// inventory. Returns whether that changed anything.
     pub(crate) fn reconcile(&mut self, all: Vec<Incoming>) -> bool {
-        let summary = |it: &Self| (it.publisher, it.sum, it.held.len(), it.floor, it.record_floor, it.newest);
+        let summary = |it: &Self| (it.publisher, it.sum, it.held.iter().count(), it.floor, it.record_floor, it.newest);
         let (before, mut changed) = (summary(self), false);
         let newest = all.iter().map(|incoming| version(&incoming.value)).max().unwrap_or_default();
         for incoming in &all {
@@ -102,7 +94,7 @@ impl GossipState {
                 .filter(|(key, held)| {
                     held.version.epoch == newest.epoch && held.version <= newest && !known.contains(key)
                 })
-                .map(|(key, _)| key.clone())
+                .map(|(key, _)| key)
                 .collect();
             for key in gone {
                 // The sender may have lacked it, so it must be accepted again.
@@ -117,8 +109,8 @@ impl GossipState {
             changed |= self.take(incoming);
         }
         self.settle(&mut |_| {});
-        let inventory = self.inventory.as_ref().map(|(held, _)| held.version);
-        self.newest = self.held.values().map(|held| held.version).chain(inventory).max().unwrap_or_default();
+        let inventory = self.inventory.as_ref().map(|inventory| inventory.version);
+        self.newest = self.held.iter().map(|(_, held)| held.version).chain(inventory).max().unwrap_or_default();
         changed || summary(self) != before
     }
 
@@ -139,12 +131,12 @@ impl GossipState {
 
     /// What the newest publisher's inventory lists, if it has arrived.
     pub(crate) fn listed(&self) -> Option<&Sum> {
-        self.inventory.as_ref().filter(|(held, _)| held.version.epoch == self.publisher.epoch).map(|(_, sum)| sum)
+        self.inventory.as_ref().filter(|it| it.version.epoch == self.publisher.epoch).map(|it| &it.sum)
     }
 
     /// The records, as (topic, key, payload).
     pub(crate) fn records(&self) -> impl Iterator<Item = (&str, &str, Bytes)> {
-        self.held.range(Key::record("", "")..).filter_map(|(key, held)| match (key, held.body()) {
+        self.held.records().filter_map(|(key, held)| match (key, held.body()) {
             (Key::Record(record), Some(Body::Record(payload))) => Some((&*record.0, &*record.1, payload)),
             _ => None,
         })
@@ -153,7 +145,7 @@ impl GossipState {
     /// Whether values are missing although the inventory that lists them has arrived. A value newer than the inventory proves
     /// nothing: a publisher whose source is not synced sends no inventory.
     pub(crate) fn contradicts_inventory(&self) -> bool {
-        !self.agrees() && self.inventory.as_ref().is_some_and(|(held, _)| held.version == self.version())
+        !self.agrees() && self.inventory.as_ref().is_some_and(|inventory| inventory.version == self.version())
     }
 
     /// Whether the newest publisher's state has been complete at some point. From then on, a missing key either does
@@ -173,26 +165,24 @@ impl GossipState {
     }
 
     /// The endpoint counts of `service` by zone, each with its version.
-    pub(crate) fn counts<'a>(
-        &'a self,
-        service: &'a ServiceId,
-    ) -> impl Iterator<Item = (&'a Zone, Version, proto::Counts)> {
-        let held = self.held.range(Key::Counts(service.clone(), None)..);
-        held.take_while(|(key, _)| service_of_counts(key) == Some(service)).filter_map(|(key, held)| {
-            match (key, held.body()?) {
-                (Key::Counts(_, zone), Body::Counts(counts)) => Some((zone, held.version, counts)),
-                _ => None,
-            }
+    pub(crate) fn counts(&self, service: &ServiceId) -> impl Iterator<Item = (Zone, Version, proto::Counts)> {
+        self.held.by_zone(service, COUNTS).filter_map(|(zone, held)| match held.body()? {
+            Body::Counts(counts) => Some((zone, held.version, counts)),
+            _ => None,
         })
     }
 
     /// The requests per second to `service`, by source zone.
-    pub(crate) fn demand<'a>(&'a self, service: &'a ServiceId) -> impl Iterator<Item = (&'a Zone, f64)> {
-        let held = self.held.range(Key::Demand(service.clone(), None)..);
-        held.take_while(|(key, _)| key.service() == Some(service)).filter_map(|(key, held)| match (key, held.body()?) {
-            (Key::Demand(_, zone), Body::Demand(demand)) => Some((zone, demand.requests_per_second)),
+    pub(crate) fn demand(&self, service: &ServiceId) -> impl Iterator<Item = (Zone, f64)> {
+        self.held.by_zone(service, DEMAND).filter_map(|(zone, held)| match held.body()? {
+            Body::Demand(demand) => Some((zone, demand.requests_per_second)),
             _ => None,
         })
+    }
+
+    /// The services that it has any value of, even a tombstone.
+    pub(crate) fn services(&self) -> impl Iterator<Item = &ServiceId> {
+        self.held.services()
     }
 
     /// The stamp of `service`'s gossiped endpoint counts; `None` if it has none.
@@ -205,9 +195,9 @@ impl GossipState {
     }
 
     /// All values as received, for storage. Applying them in any order reproduces this state.
-    pub(crate) fn raw(&self) -> impl Iterator<Item = (&Key, &[u8])> {
-        let inventory = self.inventory.iter().map(|(held, _)| (&Key::Inventory, &*held.raw));
-        self.held.iter().map(|(key, held)| (key, &*held.raw)).chain(inventory)
+    pub(crate) fn raw(&self) -> impl Iterator<Item = (Key, &[u8])> {
+        let inventory = self.inventory.iter().map(|inventory| (Key::Inventory, &*inventory.raw));
+        self.held.iter().map(|(key, held)| (key, held.raw)).chain(inventory)
     }
 
     fn observe(&mut self, publisher: Option<&proto::Publisher>) {
@@ -221,7 +211,7 @@ impl GossipState {
     }
 
     fn take(&mut self, incoming: Incoming) -> bool {
-        let (key, value, raw) = (incoming.key, &incoming.value, Box::from(&*incoming.raw));
+        let (key, value, raw) = (incoming.key, &incoming.value, &*incoming.raw);
         self.observe(value.publisher.as_ref());
         let version = version(value);
         // Two publishers share an epoch: the second is ignored until it raises its epoch.
@@ -229,13 +219,13 @@ impl GossipState {
             return false;
         }
         if key == Key::Inventory {
-            let newest = self.inventory.as_ref().map(|(held, _)| held.version);
+            let newest = self.inventory.as_ref().map(|inventory| inventory.version);
             let Some(Body::Inventory(inventory)) = &value.body else { return false };
             if Some(version) <= newest {
                 return false;
             }
             let sum = Sum::of_inventory(inventory);
-            self.inventory = Some((Held { version, raw, live: true }, sum));
+            self.inventory = Some(Inventory { version, raw: raw.into(), sum });
             self.newest = self.newest.max(version);
             return true;
         }
@@ -243,15 +233,12 @@ impl GossipState {
             return false;
         }
         let live = !matches!(value.body, Some(Body::Removed(_)));
-        let new = Held { version, raw, live };
-        match self.held.entry(key.clone()) {
-            Entry::Vacant(place) => drop(place.insert(new)),
-            Entry::Occupied(place) if place.get().version >= version => return false,
-            Entry::Occupied(mut place) => {
-                let before = place.insert(new);
-                self.uncount(&key, &before);
-            }
+        match self.held.get(&key) {
+            Some(before) if before.version >= version => return false,
+            Some(before) => self.uncount(&key, before.version, before.live),
+            None => {}
         }
+        self.held.put(&key, Some(Held { version, raw, live }));
         if live && version.epoch == self.publisher.epoch {
             self.sum.add(&key, version.sequence);
         } else {
@@ -261,17 +248,19 @@ impl GossipState {
         true
     }
 
-    fn forget(&mut self, key: &Key) {
-        if let Some(held) = self.held.remove(key) {
-            self.uncount(key, &held);
-        }
+    /// Returns whether it had a value, and not a tombstone.
+    fn forget(&mut self, key: &Key) -> bool {
+        let Some(Held { version, live, .. }) = self.held.get(key) else { return false };
+        self.held.put(key, None);
+        self.uncount(key, version, live);
+        live
     }
 
     /// Updates the summaries for a value that is no longer held.
-    fn uncount(&mut self, key: &Key, held: &Held) {
+    fn uncount(&mut self, key: &Key, version: Version, live: bool) {
         self.passing.remove(key);
-        if held.live && held.version.epoch == self.publisher.epoch {
-            self.sum.remove(key, held.version.sequence);
+        if live && version.epoch == self.publisher.epoch {
+            self.sum.remove(key, version.sequence);
         }
     }
 
@@ -281,25 +270,24 @@ impl GossipState {
         if !self.agrees() {
             return;
         }
-        let Some((inventory, _)) = &self.inventory else { return };
+        let Some(inventory) = &self.inventory else { return };
         let new_epoch = std::mem::replace(&mut self.floor, inventory.version).epoch != inventory.version.epoch;
         if self.records_agree() {
             self.record_floor = self.floor;
         }
         let (epoch, floor, record_floor) = (self.floor.epoch, self.floor, self.record_floor);
-        let is_obsolete = |key: &Key, held: &Held| {
+        let is_obsolete = |key: &Key, held: &Held<'_>| {
             let floor = if key.is_record() { record_floor } else { floor };
             held.version.epoch != epoch || (!held.live && held.version <= floor)
         };
         let obsolete: Vec<Key> = if new_epoch {
-            self.held.iter().filter(|(key, held)| is_obsolete(key, held)).map(|(key, _)| key.clone()).collect()
+            self.held.iter().filter(|(key, held)| is_obsolete(key, held)).map(|(key, _)| key).collect()
         } else {
             let passing = self.passing.iter();
-            passing.filter(|key| self.held.get(key).is_some_and(|held| is_obsolete(key, held))).cloned().collect()
+            passing.filter(|key| self.held.get(key).is_some_and(|held| is_obsolete(key, &held))).cloned().collect()
         };
         for key in obsolete {
-            self.passing.remove(&key);
-            if self.held.remove(&key).is_some_and(|held| held.live) {
+            if self.forget(&key) {
                 note(&key);
             }
         }
@@ -308,10 +296,11 @@ impl GossipState {
 
 /// Splits values into those that every release reads, and records. Messages and files keep the two apart.
 pub(crate) fn split<'a>(
-    values: impl Iterator<Item = (&'a Key, &'a [u8])>,
+    values: impl Iterator<Item = (impl Borrow<Key>, &'a [u8])>,
 ) -> (Vec<proto::StoredFact>, Vec<proto::StoredFact>) {
     let (mut base, mut records) = (Vec::new(), Vec::new());
     for (key, raw) in values {
+        let key = key.borrow();
         let part = if key.is_record() { &mut records } else { &mut base };
         part.push(proto::StoredFact { key: key.to_string(), value: Bytes::copy_from_slice(raw) });
     }

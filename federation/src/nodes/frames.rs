@@ -1,5 +1,6 @@
 //! Converts the messages between the publisher and its followers to and from protobuf. Pure.
 
+use std::borrow::Borrow;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -115,7 +116,11 @@ pub(crate) fn new_values(cluster: &ClusterName, values: &[(Key, Bytes)]) -> Fram
     values_frame(cluster, values.iter().map(|(key, raw)| (key, &raw[..])), false)
 }
 
-fn values_frame<'a>(cluster: &ClusterName, values: impl Iterator<Item = (&'a Key, &'a [u8])>, whole: bool) -> Frame {
+fn values_frame<'a>(
+    cluster: &ClusterName,
+    values: impl Iterator<Item = (impl Borrow<Key>, &'a [u8])>,
+    whole: bool,
+) -> Frame {
     let (values, records) = split(values);
     Frame::Facts(proto::ClusterFacts { cluster: cluster.to_string(), facts: values, whole, records })
 }

@@ -84,7 +84,7 @@ fn newest_state(values: &[Incoming]) -> Vec<Incoming> {
 
 fn held(state: &GossipState) -> BTreeMap<Key, Body> {
     let keys = state.raw().map(|(key, _)| key);
-    keys.filter_map(|key| Some((key.clone(), state.get(key)?))).collect()
+    keys.filter_map(|key| Some((key.clone(), state.get(&key)?))).collect()
 }
 
 fn histories() -> impl Strategy<Value = Vec<Vec<Vec<Option<u8>>>>> {
