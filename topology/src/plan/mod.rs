@@ -37,6 +37,8 @@ use crate::names::{ClusterName, Locality, RegionName, ServiceId};
 #[cfg(test)]
 use bugs::spoilt;
 pub use loads::{Constraint, Inflow, Load};
+#[doc(hidden)]
+pub use pace::Particulars;
 pub use pace::{Paced, pace, pace_with};
 #[doc(hidden)]
 pub use solution::full_target;

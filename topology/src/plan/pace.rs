@@ -17,7 +17,7 @@ use super::speed::{
 use super::target::{exact_weight, weight};
 use super::{Carries, Plan, PlannedLocality, Reason, Route, Tier, spoilt};
 use crate::feedback::{Feedback, Limit};
-use crate::names::Locality;
+use crate::names::{Locality, ServiceId};
 use crate::policy::{ActiveDrain, EffectivePolicy, LocalityPolicy};
 use crate::service::EndpointCounts;
 use crate::view::{Liveness, ServiceView};
@@ -51,7 +51,33 @@ pub struct Paced {
     surge: Surge,
 }
 
+/// What differs between the [`Paced`] states of plans that are otherwise at rest. It may change in any release.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Particulars {
+    service: ServiceId,
+    moved: Duration,
+    surge: Surge,
+}
+
+impl Particulars {
+    /// Those of a plan of `service` that has never moved.
+    #[must_use]
+    pub fn new(service: ServiceId) -> Self {
+        Self { service, moved: Duration::ZERO, surge: Surge::default() }
+    }
+}
+
 impl Paced {
+    /// Returns the previous ones.
+    #[doc(hidden)]
+    pub fn replace_particulars(&mut self, Particulars { service, moved, surge }: Particulars) -> Particulars {
+        Particulars {
+            service: std::mem::replace(&mut self.plan.service, service),
+            moved: std::mem::replace(&mut self.moved, moved),
+            surge: std::mem::replace(&mut self.surge, surge),
+        }
+    }
+
     /// Rebases restored state on the new process's clock: drains in progress count as complete, and recovery ramps
     /// start at their floor. Spilled load stays where it is until the demand has been measured again.
     #[must_use]

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::task::Waker;
 
 use jiff::Timestamp;
 use portolan_federation::disk::Disk;
@@ -18,9 +19,12 @@ use portolan_topology::topology::Topology;
 use portolan_topology::view::ServiceView;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::served::{Served, ServedService};
+use super::slot::{Publisher, Subscriber};
 use super::{Demand, LiveCatalog, PlanKey, model};
+use crate::tasks::{Tasks, changed};
 
 /// The catalog's inputs at one moment.
 #[derive(Debug, Clone)]
@@ -214,57 +218,72 @@ impl model::Served {
 #[derive(Debug, Clone)]
 pub enum Answers {
     /// From [`LiveCatalog`].
-    Model(watch::Receiver<model::Served>),
-    /// From any other catalog.
-    Released(watch::Receiver<Served>),
+    Model(Subscriber),
+    /// From any other catalog, with the task that [`Answers::waking`] needs for it.
+    Released(watch::Receiver<Served>, Option<Arc<AbortOnDropHandle<()>>>),
 }
 
 impl Answers {
     /// The latest answer, which is then marked as seen.
     pub fn latest(&mut self) -> model::Served {
         match self {
-            Self::Model(receiver) => receiver.borrow_and_update().clone(),
-            Self::Released(receiver) => receiver.borrow_and_update().to_model(),
+            Self::Model(subscriber) => subscriber.latest(),
+            Self::Released(receiver, _) => receiver.borrow_and_update().to_model(),
         }
     }
 
     /// Waits for the next answer. If the catalog dropped the sender, this never completes and the last answer stays.
     pub async fn changed(&mut self) {
-        let result = match self {
-            Self::Model(receiver) => receiver.changed().await,
-            Self::Released(receiver) => receiver.changed().await,
-        };
-        if result.is_err() {
-            std::future::pending().await
+        match self {
+            Self::Model(subscriber) => drop(subscriber.next().await),
+            Self::Released(receiver, _) => changed(receiver).await,
         }
+    }
+
+    /// Makes every later answer wake `waker`, until this is dropped.
+    #[must_use]
+    pub fn waking(mut self, waker: &Waker) -> Self {
+        match &mut self {
+            Self::Model(subscriber) => subscriber.wake_on_change(waker),
+            Self::Released(receiver, task) => {
+                let (mut receiver, waker) = (receiver.clone(), waker.clone());
+                let forward = async move {
+                    while receiver.changed().await.is_ok() {
+                        waker.wake_by_ref();
+                    }
+                };
+                *task = Some(Arc::new(Tasks::current().spawn_finite("catalog watch", forward)));
+            }
+        }
+        self
     }
 }
 
-/// The channel for the answer to one query, with a copy in the released type once a subscriber has asked for that.
+/// The answer to one query, with a copy in the released type once a subscriber has asked for that.
 pub(super) struct Slot {
-    pub(super) sender: watch::Sender<model::Served>,
+    pub(super) publisher: Publisher,
     released: Option<watch::Sender<Served>>,
 }
 
 impl Slot {
     pub(super) fn new(served: model::Served) -> Self {
-        Self { sender: watch::Sender::new(served), released: None }
+        Self { publisher: Publisher::new(served), released: None }
     }
 
     pub(super) fn is_watched(&self) -> bool {
-        self.sender.receiver_count() > 0 || self.released.as_ref().is_some_and(|it| it.receiver_count() > 0)
+        self.publisher.has_subscribers() || self.released.as_ref().is_some_and(|it| it.receiver_count() > 0)
     }
 
     pub(super) fn publish(&self, served: model::Served) {
-        if self.sender.send_if_modified(|current| std::mem::replace(current, served) != *current)
+        if self.publisher.publish(served)
             && let Some(released) = &self.released
         {
-            let served = self.sender.borrow().released();
+            let served = self.publisher.current().released();
             released.send_if_modified(|current| std::mem::replace(current, served) != *current);
         }
     }
 
     pub(super) fn subscribe_released(&mut self) -> watch::Receiver<Served> {
-        self.released.get_or_insert_with(|| watch::Sender::new(self.sender.borrow().released())).subscribe()
+        self.released.get_or_insert_with(|| watch::Sender::new(self.publisher.current().released())).subscribe()
     }
 }

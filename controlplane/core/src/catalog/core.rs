@@ -1,5 +1,5 @@
 //! The catalog's state machine: subscribed queries, their plans, and which services to replan after a change. Pure and
-//! synchronous: the caller passes in snapshots and time, and answers are published on `watch` channels.
+//! synchronous: the caller passes in snapshots and time, and answers are published to their subscribers.
 
 mod changes;
 mod excerpt;
@@ -37,7 +37,7 @@ use super::inputs::{Inputs, Seen};
 use super::observer::Observer;
 use super::planner::Planner;
 use super::plans::Plans;
-use super::ramp::Entries;
+use super::ramp::Ramps;
 use super::resolve::{FIRST_ANSWER, SETTLE, lacks_policy, revision};
 use super::schedule;
 
@@ -66,7 +66,7 @@ pub(super) struct Core {
     /// The policy of the service that was planned last, for the next one to share.
     last_policy: Arc<Effective>,
     shared_plans: Pool<Plan>,
-    shared_entries: Pool<Entries>,
+    shared_ramps: Ramps,
     backlog: Backlog,
     seen: Seen,
     rotation: Rotation,
@@ -105,7 +105,7 @@ impl Core {
                 .collect(),
             last_policy: Arc::default(),
             shared_plans: Pool::default(),
-            shared_entries: Pool::default(),
+            shared_ramps: Ramps::default(),
             backlog: Backlog::default(),
             rotation: Rotation::default(),
             repairs: 0,

@@ -28,7 +28,7 @@ use super::distinct::Duplicate;
 use super::findings::{Controls, Findings};
 use super::memory::{Last, logged};
 use super::model::Inputs;
-use super::model::{Answers, Served};
+use super::model::{Answers, Served, Subscriber};
 use super::observer::Observer;
 use super::planner::{Basis, Planner};
 use super::saver::Saver;
@@ -420,7 +420,7 @@ fn completed(shown: Arc<LocalServices>, last: &mut Option<Last>) -> Arc<LocalSer
 impl LiveCatalog {
     /// Subscribes to `query`. The receiver always holds the latest answer, and keeps the subscription alive.
     #[doc(hidden)]
-    pub fn subscribe(&self, query: impl Into<Call>) -> watch::Receiver<Served> {
+    pub fn subscribe(&self, query: impl Into<Call>) -> Subscriber {
         let receiver = self.step(|core, now| core.watch(query, now));
         self.asked.notify_one();
         receiver

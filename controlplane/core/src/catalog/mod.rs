@@ -41,6 +41,7 @@ mod saver;
 mod schedule;
 pub mod served;
 mod shared_plan;
+mod slot;
 mod standby_set;
 mod terminating;
 #[cfg(test)]
@@ -76,4 +77,5 @@ pub mod model {
     pub use super::policies::Index as PolicyIndex;
     pub use super::resolve::port_name;
     pub use super::shared_plan::SharedPlan;
+    pub use super::slot::Subscriber;
 }

@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use portolan_federation::model::Wanted;
 use portolan_topology::changes::Selection;
+use portolan_topology::flat_map::FlatMap;
 use portolan_topology::names::{ClusterName, Locality, RegionName, ServiceId, ServicePort};
 use portolan_topology::plan::{Paced, Plan};
-use portolan_topology::pool::Pool;
 use tokio::sync::watch;
 
 use super::core::Key;
 use super::distinct::Duplicate;
 use super::model::ServedService;
-use super::ramp::{Entries, Ramp};
+use super::ramp::{Ramp, Ramps};
 use super::served::NameScope;
 use super::standby_set;
 
@@ -48,7 +48,7 @@ impl Planned<Paced> {
     }
 
     /// The form in which it is stored.
-    pub(super) fn compact(self, pool: &mut Pool<Entries>) -> Planned {
+    pub(super) fn compact(self, shared: &mut Ramps) -> Planned {
         let Self {
             target,
             paced,
@@ -62,7 +62,7 @@ impl Planned<Paced> {
             unanswered,
         } = self;
         let mut paced = Ramp::new(paced, Some(served.clone()));
-        paced.share(target, pool);
+        paced.share(target, shared);
         Planned { target, paced, wake, served, duplicates, waiting, regions, further_regions, other_ports, unanswered }
     }
 }
@@ -78,7 +78,7 @@ impl Planned {
 pub(super) struct Plans {
     /// The local cluster, whose endpoints need no list.
     cluster: ClusterName,
-    plans: HashMap<Key, Box<Planned>>,
+    plans: HashMap<ServiceId, FlatMap<Key, Box<Planned>>>,
     /// The plans that have a timer, ordered by its deadline.
     wakes: BTreeSet<(Duration, Key)>,
     /// The plans that have duplicate addresses.
@@ -108,11 +108,11 @@ impl Plans {
     }
 
     pub(super) fn get(&self, key: &Key) -> Option<&Planned> {
-        self.plans.get(key).map(Box::as_ref)
+        self.plans.get(&key.service)?.get(key).map(Box::as_ref)
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (&Key, &Planned)> {
-        self.plans.iter().map(|(key, planned)| (key, &**planned))
+        self.plans.values().flatten().map(|(key, planned)| (key, &**planned))
     }
 
     pub(super) fn with_duplicates(&self) -> impl Iterator<Item = (&Key, &Planned)> {
@@ -152,7 +152,8 @@ impl Plans {
             self.with_duplicates.insert(key.clone());
         }
         let wake = planned.wake;
-        let before = self.plans.insert(key.clone(), Box::new(planned)).and_then(|before| before.wake);
+        let of_service = self.plans.entry(key.service.clone()).or_default();
+        let before = of_service.insert(key.clone(), Box::new(planned)).and_then(|before| before.wake);
         if before == wake {
             return;
         }
@@ -183,7 +184,7 @@ impl Plans {
         while self.next_wake().is_some_and(|at| at <= now)
             && let Some((_, key)) = self.wakes.pop_first()
         {
-            if let Some(planned) = self.plans.get_mut(&key) {
+            if let Some(planned) = self.plans.get_mut(&key.service).and_then(|plans| plans.get_mut(&key)) {
                 planned.wake = None;
             }
             services.insert(key.plan.service);
@@ -191,15 +192,20 @@ impl Plans {
         services
     }
 
-    /// Removes and returns the plans that are not `used`. Unlike other updates, this scans all plans.
-    pub(super) fn take_unused(&mut self, used: &HashSet<Key>) -> Vec<(Key, Box<Planned>)> {
-        let unused = self.plans.extract_if(|key, _| !used.contains(key)).collect();
-        self.wakes.retain(|(_, key)| used.contains(key));
-        self.with_duplicates.retain(|key| used.contains(key));
+    /// Removes and returns the `unused` plans. Unlike other updates, this scans all plans.
+    pub(super) fn take_unused(&mut self, unused: Vec<Key>) -> Vec<(Key, Box<Planned>)> {
+        let take = |key: Key| {
+            let planned = self.plans.get_mut(&key.service)?.remove(&key)?;
+            planned.wake.into_iter().for_each(|wake| _ = self.wakes.remove(&(wake, key.clone())));
+            self.with_duplicates.remove(&key);
+            Some((key, planned))
+        };
+        let unused = unused.into_iter().filter_map(take).collect();
+        self.plans.retain(|_, plans| !plans.is_empty());
         self.plans.shrink_to(2 * self.plans.len());
         self.needed.shrink_to(2 * self.needed.len());
         let mut needed = Wanted::new();
-        for (key, planned) in &self.plans {
+        for (key, planned) in self.iter() {
             for list in needed_lists(&self.cluster, key, planned) {
                 needed.entry(list).or_default().add(&planned.regions);
             }

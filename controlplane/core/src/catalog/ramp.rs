@@ -1,28 +1,39 @@
 //! A plan's ramp state, stored without the localities that its answer has too. Pure.
 
+use std::hash::BuildHasher as _;
 use std::sync::Arc;
 
-use portolan_topology::plan::{Paced, PlannedLocality};
+use portolan_topology::plan::{Paced, Particulars, PlannedLocality};
 use portolan_topology::pool::Pool;
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::Xxh3DefaultBuilder;
 
 use super::model::ServedService;
+use super::shared_plan::ANY;
 
 /// A [`Paced`] in compact form. Clones share everything, so that saving all plans copies none.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(from = "Paced", into = "Paced")]
 pub(super) struct Ramp {
-    /// Without the plan's priorities.
+    /// Without the plan's priorities and `particulars`. The rest is the same for most plans of one client locality.
     paced: Arc<Paced>,
+    particulars: Particulars,
     entries: Arc<Entries>,
     served: Option<Arc<ServedService>>,
 }
 
-pub(super) type Entries = Box<[Entry]>;
+type Entries = Box<[Entry]>;
+
+/// The parts that equal ramp states share.
+#[derive(Default)]
+pub(super) struct Ramps {
+    paced: Pool<Paced>,
+    entries: Pool<Entries>,
+}
 
 /// One locality of the plan.
 #[derive(Debug, PartialEq)]
-pub(super) enum Entry {
+enum Entry {
     /// With its position in the served plan.
     Served {
         priority: u32,
@@ -50,11 +61,14 @@ impl Ramp {
         });
         let entries = entries.collect();
         drop(listed);
-        Self { paced: Arc::new(paced), entries: Arc::new(entries), served }
+        let particulars = paced.replace_particulars(Particulars::new(ANY.clone()));
+        Self { paced: Arc::new(paced), particulars, entries: Arc::new(entries), served }
     }
 
-    pub(super) fn share(&mut self, hash: u64, pool: &mut Pool<Entries>) {
-        pool.share(hash, &mut self.entries);
+    /// `target` is a hash of the plan that it moves toward.
+    pub(super) fn share(&mut self, target: u64, shared: &mut Ramps) {
+        shared.paced.share(Xxh3DefaultBuilder.hash_one(&self.paced.plan.client), &mut self.paced);
+        shared.entries.share(target, &mut self.entries);
     }
 
     /// The localities of the plan, each with its priority.
@@ -70,6 +84,7 @@ impl Ramp {
 
     pub(super) fn paced(&self) -> Paced {
         let mut paced = Paced::clone(&self.paced);
+        paced.replace_particulars(self.particulars.clone());
         let priorities = &mut paced.plan.priorities;
         for (priority, planned) in self.localities() {
             priorities.resize_with(priority + 1, Vec::new);
@@ -93,13 +108,16 @@ impl From<Ramp> for Paced {
 
 impl PartialEq for Ramp {
     fn eq(&self, other: &Self) -> bool {
-        self.paced == other.paced && self.localities().eq(other.localities())
+        (&self.paced, &self.particulars) == (&other.paced, &other.particulars)
+            && self.localities().eq(other.localities())
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use portolan_topology::plan::pace;
+    use std::time::Duration;
+
+    use portolan_topology::plan::{Plan, pace};
     use portolan_topology::view::ServiceView;
 
     use super::*;
@@ -121,5 +139,22 @@ mod tests {
         assert_eq!(ramp.entries.iter().filter(|entry| matches!(entry, Entry::Served { .. })).count(), 2);
         assert_eq!(ramp.paced(), paced);
         assert_eq!(serde_json::to_string(&ramp).unwrap(), serde_json::to_string(&paced).unwrap());
+    }
+
+    #[test]
+    fn plans_of_different_services_and_times_share_their_state() {
+        let Served::Present(service) = served(&["10.0.0.1:80"]).to_model() else { panic!("it has an endpoint") };
+        let mut shared = Ramps::default();
+        let [first, second] = [("a.shop", 1), ("b.shop", 2)].map(|(name, seconds)| {
+            let (localities, demand, liveness) = Default::default();
+            let view = ServiceView { service: name.parse().unwrap(), localities, demand, liveness };
+            let plan = Plan { service: view.service.clone(), ..service.plan.to_plan() };
+            let (paced, _) = pace(None, &plan, &view, &service.policy, Duration::from_secs(seconds));
+            let mut ramp = Ramp::new(paced.clone(), None);
+            ramp.share(0, &mut shared);
+            assert_eq!(ramp.paced(), paced);
+            ramp
+        });
+        assert!(Arc::ptr_eq(&first.paced, &second.paced) && first != second);
     }
 }

@@ -8,7 +8,8 @@ use portolan_topology::plan::Plan;
 use portolan_topology::pool::Pool;
 
 /// The estimator's released interface borrows a whole [`Plan`], so the shared one needs some name.
-static ANY: LazyLock<ServiceId> = LazyLock::new(|| ServiceId::new("any", "any").expect("these are DNS labels"));
+pub(super) static ANY: LazyLock<ServiceId> =
+    LazyLock::new(|| ServiceId::new("any", "any").expect("these are DNS labels"));
 
 /// It dereferences to a plan that does not name the service. Use [`SharedPlan::to_plan`] to show or keep one.
 #[derive(Debug, Clone, PartialEq)]

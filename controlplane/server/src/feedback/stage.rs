@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use portolan_core::catalog::Demand;
 use portolan_core::catalog::call::Call;
 use portolan_core::catalog::findings::{Controls, Findings};
-use portolan_core::catalog::model::Served;
+use portolan_core::catalog::model::Subscriber;
 use portolan_core::catalog::served::{NameScope, PortRef, Query};
 use portolan_core::overrides::Mechanism;
 use portolan_core::tasks::changed;
@@ -63,7 +63,7 @@ pub(super) struct Stage {
     /// The queries that this replica's catalog serves, by service.
     queries: BTreeMap<ServiceId, Box<[Call]>>,
     /// On the publisher, the other replicas' subscriptions. They make the catalog plan for those clients too.
-    held: BTreeMap<ServiceId, Vec<watch::Receiver<Served>>>,
+    held: BTreeMap<ServiceId, Vec<Subscriber>>,
     /// The evidence of all services about each zone, while this replica runs the estimators.
     zones: Zones,
     recordings: Arc<Mutex<Recordings>>,

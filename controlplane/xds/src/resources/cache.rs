@@ -4,16 +4,17 @@
 //! A *topic* is one catalog query and all resources built from its result and from the service's routes. A change to
 //! either costs one build per resource that it may affect, and one call per watcher of the resources that changed.
 
+mod follow;
 mod pods;
 #[doc(hidden)]
 pub mod unserved;
 mod watchers;
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::future::poll_fn;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
-use std::task::Poll;
+use std::task::{Wake as _, Waker};
 
 use super::armeria;
 use super::outages::Outages;
@@ -27,15 +28,16 @@ use portolan_core::gateway::plan::{Backend, ServiceRoute, ServiceRoutes};
 use portolan_core::tasks::Tasks;
 use portolan_topology::flat_map::FlatMap;
 use portolan_topology::names::{ClusterName, Locality, ServiceId};
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
+use self::follow::Follower;
 use self::watchers::Watchers;
 use super::backends::Backends;
 use super::build::{Routes, build_target, is_unchanged};
 use super::class::ClientClass;
-use super::name::ResourceNameError;
+use super::name::{ResourceName, ResourceNameError};
 use super::target::Target;
 use super::{Encoded, Kind, Lookup};
 
@@ -110,8 +112,7 @@ impl RoutesKnown {
 struct Topic {
     leg: Arc<Leg>,
     cache: Weak<Shared>,
-    /// The routes, the backends or the hostnames of its service may have changed.
-    rerouted: Arc<Notify>,
+    follower: Follower,
     state: Mutex<State>,
 }
 
@@ -126,10 +127,11 @@ struct State {
     closed: bool,
 }
 
+/// A topic's inputs. They refer to the topic as their waker, so it is freed only after it has dropped them.
 struct Source {
     latest: Arc<Latest>,
+    own: Answers,
     backends: Backends,
-    _follower: AbortOnDropHandle<()>,
     _hosts: Option<AbortOnDropHandle<()>>,
 }
 
@@ -171,9 +173,27 @@ pub(crate) struct Dialer<'a> {
 }
 
 struct Resource {
-    parsed: Target,
+    /// `None` if it is the [`plain`] target of the topic's leg, as it nearly always is.
+    parsed: Option<Box<Target>>,
     current: Lookup,
     watchers: Watchers,
+}
+
+impl Resource {
+    fn target(&self, leg: &Leg) -> Cow<'_, Target> {
+        self.parsed.as_deref().map_or_else(|| Cow::Owned(plain(leg)), Cow::Borrowed)
+    }
+
+    fn names_a_pod(&self) -> bool {
+        self.parsed.as_ref().is_some_and(|parsed| parsed.host.is_some())
+    }
+}
+
+/// The target of a name for `leg` that has no Pod, `xdstp://` authority or protocol.
+fn plain(Leg { query, routed, pod_cluster }: &Leg) -> Target {
+    let (service, port) = (query.service.clone(), query.port.clone());
+    let name = ResourceName { service, port, scope: query.scope, authority: None, http1: false };
+    Target { name, host: None, cluster: pod_cluster.clone(), routed: routed.clone() }
 }
 
 /// A request for a resource.
@@ -194,7 +214,6 @@ pub struct Watch {
     /// Whether the resource was built for this watch.
     pub(crate) first: bool,
     topic: Arc<Topic>,
-    key: Key,
     number: u64,
 }
 
@@ -341,6 +360,7 @@ impl ResourceCache {
             let latest = source.latest.clone();
             let resource = state.resources.get_or_insert_with(&key, || {
                 let current = self.shared.build(&key, &parsed, &latest);
+                let parsed = (parsed != plain(&leg)).then(|| Box::new(parsed));
                 Resource { parsed, current, watchers: Watchers::default() }
             });
             let lookup = resource.current.clone();
@@ -348,7 +368,7 @@ impl ResourceCache {
             let first = resource.watchers.is_empty();
             resource.watchers.add(number, watcher.clone());
             drop(state);
-            return (lookup, Some(Watch { topic, key, number, first }));
+            return (lookup, Some(Watch { topic, number, first }));
         }
     }
 
@@ -380,7 +400,7 @@ impl Shared {
         }
         let leg = Arc::new(leg.clone());
         let topic =
-            Topic { leg: leg.clone(), cache: Arc::downgrade(self), rerouted: Arc::default(), state: Mutex::default() };
+            Topic { leg: leg.clone(), cache: Arc::downgrade(self), follower: Follower::new(), state: Mutex::default() };
         topics.entry(leg).or_insert(Arc::new(topic)).clone()
     }
 
@@ -391,7 +411,7 @@ impl Shared {
         let topics: Vec<_> = self.topics.lock().values().cloned().collect();
         for topic in topics {
             if before.of(&topic.leg) != self.routes.lock().of(&topic.leg) {
-                topic.rerouted.notify_one();
+                topic.wake();
             }
         }
     }
@@ -402,7 +422,7 @@ impl Shared {
         for topic in self.topics.lock().values() {
             let service = &topic.leg.query.service;
             if before.synced != now.synced || before.services.get(service) != now.services.get(service) {
-                topic.rerouted.notify_one();
+                topic.wake_by_ref();
             }
         }
     }
@@ -447,19 +467,24 @@ impl Shared {
 
 impl Topic {
     fn ask(self: &Arc<Self>, cache: &Shared) -> Source {
-        let hosts = cache.follow_hosts(&self.leg, &self.rerouted);
-        let mut slot = cache.catalog.answers_to(self.leg.call());
+        let waker = Waker::from(self.clone());
+        let hosts = cache.follow_hosts(&self.leg, &waker);
+        let mut own = cache.catalog.answers_to(self.leg.call()).waking(&waker);
         let mut backends = Backends::default();
-        let latest = self.resolve(cache, slot.latest(), None, &mut backends);
-        let follower =
-            cache.tasks.spawn_finite("xDS resource cache", follow(Arc::downgrade(self), slot, self.rerouted.clone()));
-        Source { latest, backends, _follower: follower, _hosts: hosts }
+        let latest = self.resolve(cache, own.latest(), None, &mut backends);
+        Source { latest, own, backends, _hosts: hosts }
     }
 
     /// Combines the catalog's answer with the current routes and the answers for their backends.
-    fn resolve(&self, cache: &Shared, own: Served, before: Option<&Latest>, backends: &mut Backends) -> Arc<Latest> {
+    fn resolve(
+        self: &Arc<Self>,
+        cache: &Shared,
+        own: Served,
+        before: Option<&Latest>,
+        backends: &mut Backends,
+    ) -> Arc<Latest> {
         let (routes, query) = (cache.routes.lock().of(&self.leg), &self.leg.query);
-        let latest = backends.follow(&*cache.catalog, &cache.tasks, &self.rerouted, |lookup| {
+        let latest = backends.follow(&*cache.catalog, &self.clone().into(), |lookup| {
             let served = self.leg.served(own, lookup);
             let resolved = match (&served, &routes) {
                 (Served::Present(service), Routes::These(routes)) => {
@@ -475,12 +500,12 @@ impl Topic {
         latest
     }
 
-    /// Applies a new catalog result and the current routes, and rebuilds the affected resources.
-    fn take(&self, served: Served) {
+    /// Applies the catalog's latest answers and the current routes, and rebuilds the affected resources.
+    fn take(self: &Arc<Self>) {
         let Some(cache) = self.cache.upgrade() else { return };
         let mut state = self.state.lock();
         let State { source: Some(source), resources, origin, .. } = &mut *state else { return };
-        let now = self.resolve(&cache, served, Some(&source.latest), &mut source.backends);
+        let now = self.resolve(&cache, source.own.latest(), Some(&source.latest), &mut source.backends);
         let before = std::mem::replace(&mut source.latest, now.clone());
         if let (Served::Present(before), Served::Present(now)) = (&before.served, &now.served) {
             *origin = if Arc::ptr_eq(before, now) { None } else { cache.timings.origin(&self.leg.query.service) };
@@ -490,10 +515,10 @@ impl Topic {
         let same_routes = (&before.routes, &before.resolved) == (&now.routes, &now.resolved);
         for (key, resource) in resources.iter_mut() {
             let same = is_unchanged(key.kind, &before.served, &now.served) && (same_routes || key.kind != Kind::Rds);
-            if same && resource.parsed.host.is_none() {
+            if same && !resource.names_a_pod() {
                 continue;
             }
-            let current = cache.build(key, &resource.parsed, &now);
+            let current = cache.build(key, &resource.target(&self.leg), &now);
             // Most changes leave most resources unchanged. Their watchers then keep sharing the old bytes.
             if current != resource.current {
                 resource.current = current;
@@ -538,50 +563,23 @@ impl Topic {
     }
 }
 
-async fn follow(topic: Weak<Topic>, mut slot: Answers, rerouted: Arc<Notify>) {
-    let mut notifying = false;
-    loop {
-        // Let the notified watchers run first. A change that arrives meanwhile goes straight to the remaining ones.
-        let changed = tokio::select! {
-            biased;
-            () = slot.changed() => true,
-            () = rerouted.notified() => true,
-            () = behind_the_others(), if notifying => false,
-        };
-        let Some(topic) = topic.upgrade() else { return };
-        if changed {
-            topic.take(slot.latest());
-        }
-        notifying = topic.notify();
-    }
-}
-
-/// Yields until all currently runnable tasks have run. Under load, tokio's `yield_now` resumes earlier than that.
-async fn behind_the_others() {
-    let mut waited = false;
-    poll_fn(|cx| {
-        if std::mem::replace(&mut waited, true) {
-            return Poll::Ready(());
-        }
-        cx.waker().wake_by_ref();
-        Poll::Pending
-    })
-    .await;
-}
-
 impl Drop for Watch {
     fn drop(&mut self) {
         let is_empty = {
             let mut state = self.topic.state.lock();
-            if let Some(resource) = state.resources.get_mut(&self.key) {
+            state.resources.retain(|_, resource| {
                 resource.watchers.remove(self.number);
-                if resource.watchers.is_empty() {
-                    state.resources.remove(&self.key);
-                }
-            }
+                !resource.watchers.is_empty()
+            });
             state.resources.is_empty()
         };
-        let Some(cache) = self.topic.cache.upgrade().filter(|_| is_empty) else { return };
+        if !is_empty {
+            return;
+        }
+        let Some(cache) = self.topic.cache.upgrade() else {
+            self.topic.state.lock().source = None;
+            return;
+        };
         let mut topics = cache.topics.lock();
         let mut state = self.topic.state.lock();
         // Another watcher may have subscribed while the lock was released.
@@ -604,6 +602,6 @@ impl std::fmt::Debug for ResourceCache {
 
 impl std::fmt::Debug for Watch {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Watch").field("key", &self.key).finish_non_exhaustive()
+        f.debug_struct("Watch").field("leg", &self.topic.leg).finish_non_exhaustive()
     }
 }

@@ -97,7 +97,7 @@ impl Core {
                         replanned.push(Replanned { key: key.plan.clone(), before, after, waited });
                     }
                 }
-                self.plans.insert(key, planned.compact(&mut self.shared_entries), now);
+                self.plans.insert(key, planned.compact(&mut self.shared_ramps), now);
             }
         }
         self.observers.iter().for_each(|observer| observer.replanned(&replanned));

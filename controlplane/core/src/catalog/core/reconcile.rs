@@ -99,7 +99,7 @@ impl Core {
             keys.iter().zip(&fresh).find_map(differs)
         });
         plans.or_else(|| {
-            slots.iter().any(|(query, slot)| *slot.sender.borrow() != self.answer(query, now)).then_some("answer")
+            slots.iter().any(|(query, slot)| slot.publisher.current() != self.answer(query, now)).then_some("answer")
         })
     }
 }

@@ -1,6 +1,6 @@
 //! The subscribed queries: adds them, publishes their answers, and removes those without subscribers. Pure.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use super::keys::{Key, plan_key};
 use super::pacing::Remembered;
 use crate::catalog::call::{Call, Via};
 use crate::catalog::compat::Slot;
-use crate::catalog::model::{Served, ServedService};
+use crate::catalog::model::{Served, ServedService, Subscriber};
 use crate::catalog::resolve::{Meaning, resolve};
 use crate::catalog::served::{NameScope, Query};
 
@@ -60,12 +60,12 @@ impl Core {
     }
 
     /// Subscribes to `query`. The receiver has an answer immediately.
-    pub(in crate::catalog) fn watch(&mut self, query: impl Into<Call>, now: Duration) -> watch::Receiver<Served> {
+    pub(in crate::catalog) fn watch(&mut self, query: impl Into<Call>, now: Duration) -> Subscriber {
         let query: Call = query.into();
         let slot = self.slots.get(&query.service).and_then(|slots| slots.get(&query));
         // A query that has lost all subscribers is planned again below, and keeps its ramp state.
         if let Some(slot) = slot.filter(|slot| slot.is_watched()) {
-            return slot.sender.subscribe();
+            return slot.publisher.subscribe();
         }
         // The replan below updates only this query, so first apply pending changes to the service's other queries.
         self.queue_due(now);
@@ -84,7 +84,7 @@ impl Core {
             self.backends.entry(via.dialed.service.clone()).or_default().insert(query.service.clone());
         }
         let slot = Slot::new(served);
-        let receiver = slot.sender.subscribe();
+        let receiver = slot.publisher.subscribe();
         self.slots.entry(query.service.clone()).or_default().insert(query, slot);
         receiver
     }
@@ -148,16 +148,18 @@ impl Core {
         self.slots.retain(|_, slots| !slots.is_empty());
         self.rotation.retain(|service| self.slots.contains_key(service));
         self.backends.clear();
-        let mut used: HashSet<Key> = HashSet::new();
         for query in self.slots.values().flat_map(FlatMap::keys) {
             if let Some(via) = &query.via {
                 self.backends.entry(via.dialed.service.clone()).or_default().insert(query.service.clone());
             }
-            if let Meaning::Port(port) = self.resolve(query, now) {
-                used.insert(plan_key(query, port));
-            }
         }
-        for (key, planned) in self.plans.take_unused(&used) {
+        let is_used = |key: &Key| {
+            let calls = self.slots.get(&key.service).into_iter().flat_map(FlatMap::keys);
+            let mut calls = calls.filter(|call| call.client == key.client);
+            calls.any(|call| self.port_of(call, now).is_some_and(|port| plan_key(call, port) == *key))
+        };
+        let unused = self.plans.iter().map(|(key, _)| key).filter(|key| !is_used(key)).cloned().collect();
+        for (key, planned) in self.plans.take_unused(unused) {
             self.unsaved_plans.insert(key.clone());
             // Unpacked, so that it does not keep the answer and its endpoints.
             self.remembered.insert(key, Remembered { paced: planned.paced.paced().into(), used: now });

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::super::findings::Controls;
-use super::super::model::{self, Served};
+use super::super::model::{self, Served, Subscriber};
 use super::super::served::{self, Catalog};
 use super::super::{Demand, LiveCatalog, Streams, memory};
 use super::world::{World, cluster, present, query, shown, topology};
@@ -37,6 +37,12 @@ fn streams(world: &World) -> (Slots, Streams) {
     (Slots { local: local_slot, remote: remote_slot }, streams)
 }
 
+async fn until(answer: &mut Subscriber, holds: impl Fn(&Served) -> bool) {
+    while !holds(&answer.latest()) {
+        answer.next().await;
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn changes_reach_watchers_and_plans_outlive_the_process() {
     let mut world = World::new();
@@ -49,7 +55,7 @@ async fn changes_reach_watchers_and_plans_outlive_the_process() {
     let running = tokio::spawn(catalog.clone().run(inputs, Arc::new(TokioNet), end.clone()));
 
     let mut answer = catalog.subscribe(query("a.shop", "e1/east-a"));
-    assert_eq!(shown(&answer.borrow_and_update()), ["0 e1/east-a 100% 10.0.0.1:80"]);
+    assert_eq!(shown(&answer.latest()), ["0 e1/east-a 100% 10.0.0.1:80"]);
 
     world.gossip("west-a", "a.shop", &[("w1", &["10.2.0.1:80"])]);
     slots.remote.send_replace(Arc::new(world.inputs.remote.released()));
@@ -59,12 +65,12 @@ async fn changes_reach_watchers_and_plans_outlive_the_process() {
     world.remote("west-a", "a.shop", &[("w1", &["10.2.0.1:80"])]);
     slots.remote.send_replace(Arc::new(world.inputs.remote.released()));
     let has_two = |served: &Served| matches!(served, Served::Present(served) if served.endpoints.len() == 2);
-    answer.wait_for(has_two).await.unwrap();
+    until(&mut answer, has_two).await;
 
     world.local("a.shop", &[("e1", &["10.0.0.1:80!"])]);
     slots.local.send_replace(world.inputs.local.clone());
     let moved = |served: &Served| shown(served)[0].starts_with("0 w1/west-a 100%");
-    answer.wait_for(moved).await.unwrap();
+    until(&mut answer, moved).await;
 
     let plan = present(&answer.borrow()).plan.to_plan();
     end.cancel();
@@ -158,20 +164,20 @@ async fn after_a_restart_the_own_services_are_served_as_they_were_until_the_sour
     assert_eq!(catalog.remembered_from(), Some(wall));
     let mut answer = catalog.subscribe(query("a.shop", "e1/east-a"));
     let served = ["0 e1/east-a 100% 10.0.0.1:80 10.0.0.2:80 10.0.0.3:80 10.0.0.4:80!", "1 w1/west-a 0% 10.2.0.1:80"];
-    assert_eq!(shown(&answer.borrow_and_update()), served);
+    assert_eq!(shown(&answer.latest()), served);
     // Stopping before the source has synced must not erase the stored services.
     end.await;
     drop(slots);
     let (slots, catalog, end) = start(&world);
     let mut answer = catalog.subscribe(query("a.shop", "e1/east-a"));
-    assert_eq!(shown(&answer.borrow_and_update()), served);
+    assert_eq!(shown(&answer.latest()), served);
     slots.local.send_replace(local);
     while catalog.remembered_from().is_some() {
         tokio::task::yield_now().await;
     }
-    assert!(!answer.has_changed().unwrap(), "it is as it was");
+    assert!(!answer.has_changed(), "it is as it was");
     slots.local.send_replace(Arc::new(LocalServices { synced: true, services: Default::default() }));
-    answer.wait_for(|served| shown(served) == ["0 w1/west-a 100% 10.2.0.1:80"]).await.unwrap();
+    until(&mut answer, |served| shown(served) == ["0 w1/west-a 100% 10.2.0.1:80"]).await;
     end.await;
 }
 

@@ -304,12 +304,12 @@ fn what_does_not_concern_a_service_is_not_answered_again() {
     let mut world = World::new();
     world.local("a.shop", &[("e1", &["10.0.0.1:80"])]);
     let mut answer = world.watch(query("a.shop", "e1/east-a"));
-    answer.mark_unchanged();
+    answer.latest();
     world.local("b.shop", &[("e1", &["10.0.0.9:80"])]);
     world.remote("west-a", "b.shop", &[("w1", &["10.2.0.9:80"])]);
-    assert!(!answer.has_changed().unwrap());
+    assert!(!answer.has_changed());
     world.local("a.shop", &[("e1", &["10.0.0.1:80", "10.0.0.3:80"])]);
-    assert!(answer.has_changed().unwrap());
+    assert!(answer.has_changed());
 }
 
 #[test]
@@ -402,7 +402,7 @@ fn a_drain_with_a_time_goes_by_the_wall_clock_as_it_is_set() {
 }
 
 /// `a.shop` is drained from `east-a` until `ends`, and has a client.
-fn drained_until(ends: Duration) -> (World, tokio::sync::watch::Receiver<super::model::Served>) {
+fn drained_until(ends: Duration) -> (World, super::model::Subscriber) {
     let mut world = drained_from(START);
     let policy = std::sync::Arc::make_mut(world.inputs.policy.as_mut().unwrap());
     let stored = std::sync::Arc::make_mut(policy.objects.get_mut("Drain/d").unwrap());

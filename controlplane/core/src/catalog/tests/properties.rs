@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use proptest::sample::select;
 
 use super::super::PlanKey;
-use super::super::model::{Served, ServedService};
+use super::super::model::{Served, ServedService, Subscriber};
 use super::world::{World, cluster, list, query, zones};
 use super::*;
 
@@ -166,7 +166,7 @@ proptest! {
 
     #[test]
     fn a_hold_leaves_no_client_without_an_endpoint(events in events(), hold in 1..60_u64) {
-        let usable = |answer: &tokio::sync::watch::Receiver<Served>| match &*answer.borrow() {
+        let usable = |answer: &Subscriber| match &*answer.borrow() {
             Served::Present(served) => served.is_usable(),
             _ => false,
         };

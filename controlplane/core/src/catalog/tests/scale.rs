@@ -12,7 +12,6 @@ use portolan_topology::policy::model::{PolicySet, StoredPolicy};
 use portolan_topology::service::EndpointsByZone;
 use portolan_topology::topology::FullTopology;
 use portolan_topology::view::Liveness;
-use tokio::sync::watch;
 
 use super::world::{
     START, World, cluster, endpoint, list, local_service, port, present, query, remote_service, service, shown, silent,
@@ -20,7 +19,7 @@ use super::world::{
 };
 use crate::catalog::core::{Core, timestamp};
 use crate::catalog::memory;
-use crate::catalog::model::Served;
+use crate::catalog::model::Subscriber;
 use crate::catalog::saver::Saver;
 
 const SERVICES: usize = 800;
@@ -30,7 +29,7 @@ fn name(number: usize) -> String {
 }
 
 /// Watched services that run here and in `west-a`, each with a policy.
-fn large() -> (World, Vec<watch::Receiver<Served>>) {
+fn large() -> (World, Vec<Subscriber>) {
     let mut world = World::new();
     let (here, there) = (zones(&[("e1", &["10.0.0.1:80"])]), zones(&[("w1", &["10.2.0.1:80"])]));
     let (local, remote) = (Arc::make_mut(&mut world.inputs.local), Arc::make_mut(&mut world.inputs.remote));
@@ -191,7 +190,7 @@ fn many_regions() -> World {
 }
 
 /// Delivers the lists that are wanted, and returns the regions that are served.
-fn fetch(world: &mut World, answer: &watch::Receiver<Served>) -> String {
+fn fetch(world: &mut World, answer: &Subscriber) -> String {
     world.wait(Duration::from_secs(10));
     let wanted = world.core.plans.wanted_from().borrow()[&port("a.shop")].keys().cloned().unwrap();
     for region in wanted.iter().map(ToString::to_string).filter(|region| region != "east") {

@@ -128,7 +128,7 @@ fn arrivals_are_dropped_with_an_unwanted_list() {
 fn an_endpoint_that_was_ready_once_is_not_held_again_and_one_that_never_was_is() {
     let mut world = world();
     let answer = world.watch(query("a.shop", "e1/east-a"));
-    let first = |answer: &tokio::sync::watch::Receiver<_>| shown(&answer.borrow())[0].clone();
+    let first = |answer: &crate::catalog::model::Subscriber| shown(&answer.borrow())[0].clone();
     let e2: (&str, &[&str]) = ("e2", &["10.0.0.2:80"]);
     world.local("a.shop", &[("e1", &["10.0.0.1:80", "10.0.0.3:80!"]), e2]);
     pass(&mut world, 60);

@@ -15,11 +15,10 @@ use portolan_topology::service::{
 };
 use portolan_topology::topology::Topology;
 use portolan_topology::view::Liveness;
-use tokio::sync::watch;
 
 use crate::catalog::core::Core;
 use crate::catalog::inputs::Inputs;
-use crate::catalog::model::{Served, ServedService};
+use crate::catalog::model::{Served, ServedService, Subscriber};
 use crate::catalog::served::{NameScope, PortRef, Query};
 
 pub(in crate::catalog) const TOPOLOGY: &str = "
@@ -218,7 +217,7 @@ impl World {
         self.list(name, of, list(zones(endpoints)));
     }
 
-    pub(in crate::catalog) fn watch(&mut self, query: Query) -> watch::Receiver<Served> {
+    pub(in crate::catalog) fn watch(&mut self, query: Query) -> Subscriber {
         self.core.watch(query, self.now)
     }
 

@@ -55,6 +55,7 @@ struct Counts(Vec<(Key, Count)>);
 impl Counts {
     fn entry(&mut self, key: Key) -> &mut Count {
         let at = self.0.iter().position(|(known, _)| *known == key).unwrap_or_else(|| {
+            self.0.reserve_exact(1);
             self.0.push((key, Count::default()));
             self.0.len() - 1
         });

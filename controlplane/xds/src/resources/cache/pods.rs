@@ -1,6 +1,7 @@
 //! Resolves the names of single Pods, with the hostnames of the local source or of another cluster's endpoint lists.
 
 use std::sync::Arc;
+use std::task::Waker;
 
 use portolan_core::catalog::call::Leg;
 use portolan_core::catalog::details::{Details, ServiceDetails};
@@ -8,7 +9,6 @@ use portolan_core::catalog::model::Served;
 use portolan_federation::addressing::RemoteHosts;
 use portolan_federation::tracked;
 use portolan_topology::names::{ClusterName, ServiceId, ServicePort};
-use tokio::sync::Notify;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{ResourceCache, Shared};
@@ -46,15 +46,15 @@ impl Shared {
         Some(Arc::new(Details { synced: true, services: [(service.clone(), details)].into() }))
     }
 
-    /// Notifies `changed` when the hostnames that `leg` needs from another cluster may have changed.
-    pub(super) fn follow_hosts(&self, leg: &Leg, changed: &Arc<Notify>) -> Option<AbortOnDropHandle<()>> {
+    /// Wakes `changed` when the hostnames that `leg` needs from another cluster may have changed.
+    pub(super) fn follow_hosts(&self, leg: &Leg, changed: &Waker) -> Option<AbortOnDropHandle<()>> {
         leg.pod_cluster.as_ref()?;
         let mut hosts = self.peers.lock().as_ref()?.hosts.clone();
         let (service, changed) = (leg.query.service.clone(), changed.clone());
         let follow = async move {
             while hosts.changed().await {
                 if hosts.read(|_, services| services.contains(&service)) {
-                    changed.notify_one();
+                    changed.wake_by_ref();
                 }
             }
         };

@@ -73,16 +73,14 @@ impl ResourceCache {
                 Served::Absent | Served::NotYet => name_of(&backend),
             };
             for (key, resource) in &state.resources {
-                let one = self.shared.only_pod(&resource.parsed, served);
+                let one = self.shared.only_pod(&resource.target(&leg), served);
                 // A Pod's name has no routes. While other Pods are ready, its restart is no outage of the service.
                 let own = of_service(served).filter(|_| one.is_none_or(|one| of_service(&one).is_some()));
                 // The plan for a Pod in a named cluster does not show whether other clusters have ready ones.
                 let own = own.filter(|cause| leg.pod_cluster.is_none() || *cause == Cause::Absent);
                 let causes = match key.kind {
                     _ if !resource.watchers.any(|it| it.is_client()) => continue,
-                    Kind::Rds if resource.parsed.host.is_none() => {
-                        of_routes(query, &source.latest, key.static_clusters)
-                    }
+                    Kind::Rds if !resource.names_a_pod() => of_routes(query, &source.latest, key.static_clusters),
                     Kind::Rds => Vec::from_iter(own),
                     Kind::Lds => Vec::from_iter(own.filter(|cause| *cause == Cause::Absent)),
                     Kind::Eds if resource.watchers.any(|it| it.calls(&backend)) => Vec::from_iter(own),
