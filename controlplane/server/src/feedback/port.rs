@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use portolan_core::catalog::findings::PortFindings;
-use portolan_core::catalog::model::ServedService;
+use portolan_core::catalog::model::{Endpoints, ServedService};
 use portolan_core::catalog::served::{NameScope, PortRef};
 use portolan_core::catalog::{PlanKey, Subscription};
 use portolan_core::overrides::Mechanism;
@@ -156,7 +156,9 @@ impl Port {
         }
         // Most new plans only move shares.
         if !(before.keys().eq(self.served.keys()) && before.values().map(lists).eq(self.served.values().map(lists))) {
-            self.probes.retain(|destination, _| endpoints(&self.served, destination).is_some());
+            // A destination that becomes ready again is probed anew. If it refuses connections, no report will show that.
+            let is_ready = |list: &Endpoints| ready(list).next().is_some();
+            self.probes.retain(|destination, _| endpoints(&self.served, destination).is_some_and(is_ready));
             self.activity.iter_mut().for_each(|activity| activity.follow(&before, &self.served));
             self.all_probed = false;
         }
