@@ -26,7 +26,7 @@ use portolan_federation::net::Net;
 use portolan_kube::source::Changes;
 use portolan_topology::address::HostPort;
 use portolan_topology::names::ClusterName;
-use portolan_topology::topology::Topology;
+use portolan_topology::topology::{Cluster, Topology};
 use portolan_xds::resources::gateway::envoys::{Envoy, Role};
 use portolan_xds::resources::gateway::network::NetworkPlan;
 use portolan_xds::xds::server::XdsServer;
@@ -126,8 +126,10 @@ impl Stage {
         let (envoys, others) = (self.inputs.xds.envoys().all(), self.retained.others());
         self.merge(&topology, &envoys, &others);
         let mut networks = self.other_clusters(&topology);
-        let peers = behind_gateways(&topology, &self.inputs.cluster).map(|cluster| cluster.name.clone());
-        let peers = Vec::from_iter(peers.filter(|name| networks.inbound(name) == Inbound::Managed));
+        let managed = behind_gateways(&topology, &self.inputs.cluster);
+        let managed = Vec::from_iter(managed.filter(|cluster| networks.inbound(&cluster.name) == Inbound::Managed));
+        self.state.remember(&managed);
+        let peers = Vec::from_iter(managed.iter().map(|cluster| cluster.name.clone()));
         self.state.wanted = self.destinations(&topology, &networks, &peers);
         let exchange = self.inputs.federation.exchange();
         if *exchange.role().borrow() == exchange::Role::Publisher {
@@ -162,11 +164,13 @@ impl Stage {
 
     fn other_clusters(&mut self, topology: &Topology) -> Networks {
         self.read_records();
-        let gateways = |name: &ClusterName| {
-            let published = self.remote.get(name).and_then(|(_, it)| it.clone());
-            Some((name.clone(), published.or_else(|| self.state.observed(name))?))
+        let gateways = |cluster: &Cluster| {
+            let published = self.remote.get(&cluster.name).and_then(|(_, it)| it.clone());
+            let known =
+                published.or_else(|| self.state.observed(&cluster.name)).or_else(|| self.state.remembered(cluster));
+            Some((cluster.name.clone(), known?))
         };
-        let others = topology.clusters().map(|cluster| &cluster.name).filter(|name| **name != self.inputs.cluster);
+        let others = topology.clusters().filter(|cluster| cluster.name != self.inputs.cluster);
         Networks { clusters: others.filter_map(gateways).collect(), ..Networks::default() }
     }
 

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use portolan_core::networks::{Destination, Gateways, Inbound};
 use portolan_topology::names::{ClusterName, ServicePort};
+use portolan_topology::topology::Cluster;
 use portolan_xds::resources::gateway::envoys::{Carried, Role};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -39,6 +40,8 @@ pub(super) struct State {
     envoys: BTreeMap<IpAddr, Envoy>,
     /// By name, the Gateways that listen on a port of the topology's `gateways`.
     gateways: BTreeMap<String, Acked>,
+    /// The other clusters that were last known to have a network gateway, each with its `gateways` in the topology.
+    managed: BTreeMap<ClusterName, Vec<String>>,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -114,6 +117,9 @@ impl State {
     ) {
         for other in others {
             self.ports.adopt(&other.ports);
+            for (cluster, addresses) in &other.managed {
+                self.managed.entry(cluster.clone()).or_insert_with(|| addresses.clone());
+            }
             let is_new = self.envoys.is_empty();
             for (address, theirs) in
                 other.envoys.iter().filter(|(_, it)| it.acked.connected || (is_new && it.health.up))
@@ -177,6 +183,18 @@ impl State {
         self.envoys.values().find(|envoy| envoy.reaches(cluster))?;
         let used = self.ports.destinations.values().filter(|it| it.cluster == *cluster).map(|it| it.port.clone());
         Some(Gateways { inbound: Inbound::Managed, admitted: Arc::new(used.collect()), ..Gateways::default() })
+    }
+
+    /// The network gateway that `cluster` had at its present addresses, as one that admits nothing. A cluster that is being
+    /// rebuilt publishes nothing until its Envoys run, and would otherwise be assumed to admit everything.
+    pub(super) fn remembered(&self, cluster: &Cluster) -> Option<Gateways> {
+        let is_known = self.managed.get(&cluster.name) == Some(&cluster.gateways);
+        is_known.then(|| Gateways { inbound: Inbound::Managed, ..Gateways::default() })
+    }
+
+    /// Replaces the clusters that are known to have a network gateway.
+    pub(super) fn remember(&mut self, managed: &[&Cluster]) {
+        self.managed = managed.iter().map(|cluster| (cluster.name.clone(), cluster.gateways.clone())).collect();
     }
 
     /// What this cluster publishes. `others` may have further Envoys of the same Gateways.

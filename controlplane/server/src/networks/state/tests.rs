@@ -60,6 +60,21 @@ fn a_port_is_admitted_once_every_working_envoy_has_it() {
 }
 
 #[test]
+fn a_silent_cluster_keeps_its_network_gateway_until_its_addresses_change() {
+    let text = "{apiVersion: portolan.dev/v1alpha1, kind: Topology, metadata: {name: t}, spec: {regions: [{name: r, zones: [z], \
+                clusters: [{name: west, gateways: ['gw.test:15443'], controlPlane: {address: w.test, voter: true}}]}]}}";
+    let topology = portolan_topology::topology::Topology::parse("topology", text).unwrap().0;
+    let (mut cluster, mut state, mut new) =
+        (topology.cluster(&west()).unwrap().clone(), State::default(), State::default());
+    assert_eq!(state.remembered(&cluster), None);
+    state.remember(&[&cluster]);
+    merge(&mut new, &[], &[stored(&state)]);
+    assert_eq!(new.remembered(&cluster), Some(Gateways { inbound: Inbound::Managed, ..Gateways::default() }));
+    cluster.gateways = vec!["gw.test:8443".to_owned()];
+    assert_eq!(new.remembered(&cluster), None);
+}
+
+#[test]
 fn a_restarted_or_new_replica_serves_the_same_without_a_stream() {
     let first = running();
     let (mut restarted, mut new) = (stored(&first), State::default());
