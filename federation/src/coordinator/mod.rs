@@ -300,7 +300,12 @@ impl Coordinator {
                     }
                 }
                 _ = save.tick() => self.save(),
-                Some(saved) = self.saving.join_next() => joined(saved).into_iter().for_each(|saved| self.saved(saved)),
+                Some(saved) = self.saving.join_next() => {
+                    joined(saved).into_iter().for_each(|saved| self.saved(saved));
+                    if self.writes.has_more() {
+                        self.save();
+                    }
+                }
                 () = ended(node.as_ref()) => {
                     tracing::error!("the gossip task exited unexpectedly; restarting it with a new epoch");
                     node = None;

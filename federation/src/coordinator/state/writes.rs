@@ -16,6 +16,11 @@ use crate::store::{GossipWrite, Record, Records};
 
 /// The shortest time between two writes of a cluster in which only demand has changed. Each write costs several disk blocks.
 const DEMAND_EVERY: Duration = Duration::from_secs(10);
+/// Collected changes take four times the memory of their record. So beyond this number, and a quarter of the record's values,
+/// the record is written whole.
+const MANY_CHANGES: usize = 1024;
+/// A write takes no further cluster once it has this many bytes, so that not all records are in memory together.
+const WRITE_BYTES: usize = 1 << 20;
 
 /// The values of a cluster that are newer than its record; `None` if the record must be written whole.
 type Unsaved = Option<BTreeMap<Key, Bytes>>;
@@ -73,10 +78,12 @@ pub(crate) struct Saved {
 pub(crate) struct Writes {
     /// Clusters whose gossiped state is newer than their record on disk.
     unsaved: BTreeMap<ClusterName, Unsaved>,
+    /// Earlier changes that did not fit into the last write.
+    due: BTreeMap<ClusterName, Unsaved>,
     /// When each cluster's last write was, if it is recent and held only demand.
     demand_saved: BTreeMap<ClusterName, Instant>,
-    /// The clusters whose record this process has begun to write.
-    written: BTreeSet<ClusterName>,
+    /// The clusters whose record this process has begun to write, each with its number of values when it was last whole.
+    written: BTreeMap<ClusterName, usize>,
     /// The writers of those records, except while they write.
     journals: BTreeMap<ClusterName, Journal>,
     pub(crate) epoch_unsaved: bool,
@@ -87,10 +94,17 @@ pub(crate) struct Writes {
 impl Writes {
     pub(crate) fn value_changed(&mut self, cluster: &ClusterName, key: Key, raw: Bytes) {
         // The first write of a record is whole, so until then its values need not be collected.
-        let changes = || self.written.contains(cluster).then(BTreeMap::new);
-        if let Some(unsaved) = self.unsaved.entry(cluster.clone()).or_insert_with(changes) {
-            unsaved.insert(key, raw);
-        }
+        let written = self.written.get(cluster);
+        let unsaved = self.unsaved.entry(cluster.clone()).or_insert_with(|| written.map(|_| BTreeMap::new()));
+        unsaved.take_if(|new| {
+            new.insert(key, raw);
+            new.len() > written.map_or(0, |values| values / 4).max(MANY_CHANGES)
+        });
+    }
+
+    /// Whether the last write left out something that is due.
+    pub(crate) fn has_more(&self) -> bool {
+        !self.due.is_empty()
     }
 
     /// Marks the record of `cluster` to be written whole.
@@ -107,24 +121,33 @@ impl Writes {
         now: Instant,
     ) -> Option<Write> {
         let epoch = std::mem::take(&mut self.epoch_unsaved);
-        let unsaved = take_due(&mut self.unsaved, &mut self.demand_saved, now);
-        let mut gossip = Vec::new();
-        for (cluster, new) in &unsaved {
-            let Some(all) = states.get(cluster) else { continue };
-            self.written.insert(cluster.clone());
-            let journal = self.journals.remove(cluster).unwrap_or_else(|| Records::gossip_journal(cluster));
-            let new = new.as_ref().filter(|_| !journal.needs_whole());
-            let bytes = new.map_or_else(
-                || Records::encode_gossip(all.raw()),
-                |new| Records::encode_gossip(new.iter().map(|(key, raw)| (key, &raw[..]))),
-            );
-            gossip.push(GossipWrite { cluster: cluster.clone(), journal, whole: new.is_none(), bytes });
+        if self.due.is_empty() {
+            self.due = take_due(&mut self.unsaved, &mut self.demand_saved, now);
+        }
+        let (mut gossip, mut size) = (Vec::new(), 0);
+        while size < WRITE_BYTES
+            && let Some((cluster, new)) = self.due.pop_first()
+        {
+            let Some(all) = states.get(&cluster) else { continue };
+            let journal = self.journals.remove(&cluster).unwrap_or_else(|| Records::gossip_journal(&cluster));
+            let new = new.filter(|_| !journal.needs_whole());
+            let bytes = if let Some(new) = &new {
+                Records::encode_gossip(new.iter().map(|(key, raw)| (key, &raw[..])))
+            } else {
+                // The whole record includes the changes since it became due.
+                self.unsaved.remove(&cluster);
+                let values = self.written.entry(cluster.clone()).insert_entry(0).into_mut();
+                Records::encode_gossip(all.raw().inspect(|_| *values += 1))
+            };
+            size += bytes.len();
+            gossip.push(GossipWrite { cluster, journal, whole: new.is_none(), bytes });
         }
         records.extend(epoch.then(|| Records::epoch_record(newest_epoch)));
         if records.is_empty() && gossip.is_empty() {
             return None;
         }
-        Some(Write { records, gossip, contents: Contents { clusters: unsaved.into_keys().collect(), lists, epoch } })
+        let clusters = gossip.iter().map(|write| write.cluster.clone()).collect();
+        Some(Write { records, gossip, contents: Contents { clusters, lists, epoch } })
     }
 
     /// Takes a write of only the epoch.
@@ -157,7 +180,47 @@ impl Writes {
 
 #[cfg(test)]
 mod tests {
+    use prost::Message as _;
+
     use super::*;
+    use crate::disk::MemoryDisk;
+    use crate::gossip::state::Incoming;
+    use crate::gossip::value::FORMAT;
+    use crate::proto;
+    use crate::proto::value::Body;
+
+    #[tokio::test]
+    async fn large_states_are_written_in_turn_and_lose_no_change() {
+        let records = Records::new(std::sync::Arc::new(MemoryDisk::default()));
+        let (mut writes, mut states, mut sequence) = (Writes::default(), GossipStates::new(), 0);
+        let mut change = |writes: &mut Writes, states: &mut GossipStates, cluster: &str, count: usize| {
+            for number in 0..count {
+                sequence += 1;
+                let (publisher, body) =
+                    (proto::Publisher { epoch: 1, incarnation: 1 }, Body::Record(vec![0; 1024].into()));
+                let (publisher, body) = (Some(publisher), Some(body));
+                let value = proto::Value { format: FORMAT, publisher, sequence, body, ..Default::default() };
+                let (cluster, key): (ClusterName, _) = (cluster.parse().unwrap(), Key::record("t", number.to_string()));
+                let raw = Bytes::from(value.encode_to_vec());
+                writes.value_changed(&cluster, key.clone(), raw.clone());
+                assert!(states.entry(cluster).or_default().apply(Incoming { key, value, raw }));
+            }
+        };
+        // The changes before each write, and the clusters that it then has, each with whether it is whole.
+        let steps: [(&[_], &[_]); 4] = [
+            (&[("a", 1100), ("b", 1100)], &[("a", true)]),
+            (&[("a", 1), ("b", 1)], &[("b", true)]),
+            (&[("b", 2)], &[("a", false), ("b", false)]),
+            (&[("b", MANY_CHANGES + 1)], &[("b", true)]),
+        ];
+        for (changes, expected) in steps {
+            changes.iter().for_each(|(cluster, count)| change(&mut writes, &mut states, cluster, *count));
+            let Write { gossip, contents, .. } = writes.take(&states, Default::default(), 0, Instant::now()).unwrap();
+            assert_eq!(Vec::from_iter(gossip.iter().map(|it| (it.cluster.as_str(), it.whole))), expected);
+            writes.finish(Saved { contents, outcome: records.write(Vec::new(), gossip).await });
+        }
+        assert!(!writes.has_more() && records.gossip().unwrap() == states);
+    }
 
     #[test]
     fn demand_alone_is_written_every_ten_seconds_and_anything_else_at_once() {
