@@ -18,7 +18,8 @@ use prost::Message;
 use tokio::time::Instant;
 
 use super::key::Key;
-use super::value::{FORMAT, MAX_BODY_LEN, ServiceStamp, Sum, Version, service_of_counts};
+use super::value::{FORMAT, MAX_BODY_LEN, ServiceStamp, Sum, Version, service_of_counts, version};
+use super::values::{COUNTS, Held, Values};
 use crate::exchange::{MAX_RECORD, MAX_RECORD_KEY, OwnEntries};
 use crate::model::{Demand, Local, PolicyStanding, Role};
 use crate::proto;
@@ -91,8 +92,8 @@ pub(crate) struct Publisher {
     about: Option<Body>,
     /// The records to publish, with their changes.
     pub(crate) records: Option<OwnEntries>,
-    /// The sequence with which each current value was published.
-    sequences: BTreeMap<Key, u64>,
+    /// The version with which each current value was published, without its content.
+    versions: Values,
     sum: Sum,
     /// The localities that lost all ready endpoints, and since when they have had some again.
     lost: BTreeMap<Key, Option<Instant>>,
@@ -112,7 +113,7 @@ impl Publisher {
             build: None,
             about: None,
             records: None,
-            sequences: BTreeMap::new(),
+            versions: Values::default(),
             sum: Sum::default(),
             lost: BTreeMap::new(),
         }
@@ -244,7 +245,7 @@ impl Publisher {
 
     fn publish_records(&mut self, set: &mut dyn FnMut(Outgoing)) {
         let Some(records) = &mut self.records else { return };
-        let published = self.sequences.range(Key::record("", "")..).filter_map(|(key, _)| match key {
+        let published = self.versions.records().filter_map(|(key, _)| match key {
             Key::Record(name) => Some((**name).clone()),
             _ => None,
         });
@@ -257,7 +258,7 @@ impl Publisher {
                 tracing::warn!(topic, key, bytes = large.len(), "a record is too large to be gossiped; leaving it out");
             }
             let key = Key::record(topic, key);
-            if payload.is_some() || self.sequences.contains_key(&key) {
+            if payload.is_some() || self.versions.get(&key).is_some() {
                 set(self.outgoing(key, payload.map(Body::Record)));
             }
         }
@@ -274,9 +275,7 @@ impl Publisher {
             (published.epoch, published.synced, changed) = (self.publisher.epoch, services.synced, Selection::all());
         }
         let entry = |id: &ServiceId| {
-            let values = self.sequences.range(Key::Counts(id.clone(), None)..);
-            let newest =
-                values.take_while(|(key, _)| service_of_counts(key) == Some(id)).map(|(_, sequence)| *sequence);
+            let newest = self.versions.by_zone(id, COUNTS).map(|(_, held)| held.version.sequence);
             Some((services.services.get(id)?.clone(), newest.max().unwrap_or_default()))
         };
         match changed.keys() {
@@ -320,15 +319,15 @@ impl Publisher {
 
     /// Builds the next value for `key`. A `body` of `None` gives a tombstone.
     fn outgoing(&mut self, key: Key, body: Option<Body>) -> Outgoing {
-        if let Some(sequence) = self.sequences.remove(&key) {
-            self.sum.remove(&key, sequence);
+        if let Some(before) = self.versions.get(&key) {
+            self.sum.remove(&key, before.version.sequence);
         }
         let is_there = body.is_some();
         let value = self.value(body.unwrap_or(Body::Removed(proto::Removed {})));
         if is_there {
             self.sum.add(&key, self.sequence);
-            self.sequences.insert(key.clone(), self.sequence);
         }
+        self.versions.put(&key, is_there.then(|| Held { version: version(&value), raw: &[], live: true }));
         Outgoing { key, value }
     }
 

@@ -1,4 +1,4 @@
-//! The values of one cluster, as they were received. Pure.
+//! The gossiped values of one cluster. Pure.
 //!
 //! The values of one service share an allocation. An entry of a map for each would take three times the memory.
 

@@ -219,43 +219,48 @@ impl model::Served {
 pub enum Answers {
     /// From [`LiveCatalog`].
     Model(Subscriber),
-    /// From any other catalog, with the task that [`Answers::waking`] needs for it.
-    Released(watch::Receiver<Served>, Option<Arc<AbortOnDropHandle<()>>>),
+    /// From any other catalog.
+    Released(watch::Receiver<Served>),
+    /// From any other catalog, through the task that [`Answers::waking`] starts.
+    Forwarded(Subscriber, Arc<AbortOnDropHandle<()>>),
 }
 
 impl Answers {
     /// The latest answer, which is then marked as seen.
     pub fn latest(&mut self) -> model::Served {
         match self {
-            Self::Model(subscriber) => subscriber.latest(),
-            Self::Released(receiver, _) => receiver.borrow_and_update().to_model(),
+            Self::Model(subscriber) | Self::Forwarded(subscriber, _) => subscriber.latest(),
+            Self::Released(receiver) => receiver.borrow_and_update().to_model(),
         }
     }
 
     /// Waits for the next answer. If the catalog dropped the sender, this never completes and the last answer stays.
     pub async fn changed(&mut self) {
         match self {
-            Self::Model(subscriber) => drop(subscriber.next().await),
-            Self::Released(receiver, _) => changed(receiver).await,
+            Self::Model(subscriber) | Self::Forwarded(subscriber, _) => drop(subscriber.next().await),
+            Self::Released(receiver) => changed(receiver).await,
         }
     }
 
     /// Makes every later answer wake `waker`, until this is dropped.
     #[must_use]
     pub fn waking(mut self, waker: &Waker) -> Self {
-        match &mut self {
-            Self::Model(subscriber) => subscriber.wake_on_change(waker),
-            Self::Released(receiver, task) => {
-                let (mut receiver, waker) = (receiver.clone(), waker.clone());
-                let forward = async move {
-                    while receiver.changed().await.is_ok() {
-                        waker.wake_by_ref();
-                    }
-                };
-                *task = Some(Arc::new(Tasks::current().spawn_finite("catalog watch", forward)));
+        let publisher = match &mut self {
+            Self::Model(subscriber) | Self::Forwarded(subscriber, _) => {
+                subscriber.wake_on_change(waker);
+                return self;
             }
-        }
-        self
+            Self::Released(_) => Publisher::new(self.latest()),
+        };
+        let mut subscriber = publisher.subscribe();
+        subscriber.wake_on_change(waker);
+        let forward = async move {
+            loop {
+                self.changed().await;
+                publisher.publish(self.latest());
+            }
+        };
+        Self::Forwarded(subscriber, Arc::new(Tasks::current().spawn_finite("catalog watch", forward)))
     }
 }
 

@@ -30,15 +30,37 @@ pub(super) struct Planned<P = Ramp> {
     /// When it must be planned again even if nothing changes.
     pub(super) wake: Option<Duration>,
     pub(super) served: Arc<ServedService>,
-    pub(super) duplicates: Vec<Duplicate>,
-    pub(super) waiting: BTreeSet<Locality>,
+    /// `None` if there are none.
+    pub(super) exceptions: Option<Box<Exceptions>>,
     /// The regions that are served, and how many others have endpoints.
     pub(super) regions: Selection<RegionName>,
     pub(super) further_regions: usize,
-    /// The other ports whose lists it needs.
-    pub(super) other_ports: BTreeSet<u16>,
     /// Whether queries are left unanswered, because required endpoints are missing and the timeout has not passed.
     pub(super) unanswered: bool,
+}
+
+/// What few plans have.
+#[derive(Clone, PartialEq)]
+pub(super) struct Exceptions {
+    pub(super) duplicates: Vec<Duplicate>,
+    /// The localities whose endpoints have not arrived.
+    pub(super) waiting: BTreeSet<Locality>,
+    /// The other ports whose lists it needs.
+    pub(super) other_ports: BTreeSet<u16>,
+}
+
+static NONE: Exceptions = Exceptions { duplicates: Vec::new(), waiting: BTreeSet::new(), other_ports: BTreeSet::new() };
+
+impl Exceptions {
+    pub(super) fn if_any(self) -> Option<Box<Self>> {
+        (self != NONE).then(|| Box::new(self))
+    }
+}
+
+impl<P> Planned<P> {
+    pub(super) fn exceptions(&self) -> &Exceptions {
+        self.exceptions.as_deref().unwrap_or(&NONE)
+    }
 }
 
 impl Planned<Paced> {
@@ -49,21 +71,10 @@ impl Planned<Paced> {
 
     /// The form in which it is stored.
     pub(super) fn compact(self, shared: &mut Ramps) -> Planned {
-        let Self {
-            target,
-            paced,
-            wake,
-            served,
-            duplicates,
-            waiting,
-            regions,
-            further_regions,
-            other_ports,
-            unanswered,
-        } = self;
+        let Self { target, paced, wake, served, exceptions, regions, further_regions, unanswered } = self;
         let mut paced = Ramp::new(paced, Some(served.clone()));
         paced.share(target, shared);
-        Planned { target, paced, wake, served, duplicates, waiting, regions, further_regions, other_ports, unanswered }
+        Planned { target, paced, wake, served, exceptions, regions, further_regions, unanswered }
     }
 }
 
@@ -146,7 +157,7 @@ impl Plans {
                 self.unpublished.push(list);
             }
         }
-        if planned.duplicates.is_empty() {
+        if planned.exceptions().duplicates.is_empty() {
             self.with_duplicates.remove(&key);
         } else {
             self.with_duplicates.insert(key.clone());
@@ -228,6 +239,6 @@ fn needed_lists<'a>(
     planned: &'a Planned,
 ) -> impl Iterator<Item = ServicePort> + use<'a> {
     let needs_any = key.scope == NameScope::Federation || key.client.cluster != *cluster;
-    let ports = std::iter::once(&key.port).chain(&planned.other_ports).filter(move |_| needs_any);
+    let ports = std::iter::once(&key.port).chain(&planned.exceptions().other_ports).filter(move |_| needs_any);
     ports.map(|port| ServicePort { service: key.service.clone(), port: *port })
 }

@@ -148,7 +148,7 @@ mod tests {
         let [first, second] = [("a.shop", 1), ("b.shop", 2)].map(|(name, seconds)| {
             let (localities, demand, liveness) = Default::default();
             let view = ServiceView { service: name.parse().unwrap(), localities, demand, liveness };
-            let plan = Plan { service: view.service.clone(), ..service.plan.to_plan() };
+            let plan = Plan { service: view.service.clone(), priorities: Vec::new(), ..service.plan.to_plan() };
             let (paced, _) = pace(None, &plan, &view, &service.policy, Duration::from_secs(seconds));
             let mut ramp = Ramp::new(paced.clone(), None);
             ramp.share(0, &mut shared);

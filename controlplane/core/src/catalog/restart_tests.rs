@@ -80,7 +80,7 @@ fn own_share(served: &Served) -> f64 {
 }
 
 fn remembered(core: &Core, now: Duration) -> HashMap<super::core::Key, Remembered> {
-    core.to_remember(now).into_iter().collect()
+    core.to_remember(now).collect()
 }
 
 #[test]

@@ -63,7 +63,7 @@ impl Saver {
         }
         self.confirm_at = now + CONFIRM_EVERY;
         Some(if last || self.plans.needs_whole() {
-            (true, Plans::new(core.to_remember(now).into_iter().map(|(key, plan)| (key, Some(plan))), now))
+            (true, Plans::new(core.to_remember(now).map(|(key, plan)| (key, Some(plan))), now))
         } else {
             (false, Plans::new(changed.iter().map(|key| (key.clone(), core.remembered(key, now))), now))
         })

@@ -101,7 +101,7 @@ pub trait Catalog: Send + Sync + 'static {
     /// Like [`Self::watch`], with all policy fields if the catalog has them.
     #[doc(hidden)]
     fn answers(&self, query: Query) -> super::model::Answers {
-        super::model::Answers::Released(self.watch(query), None)
+        super::model::Answers::Released(self.watch(query))
     }
 
     /// Like [`Self::answers`], for a service that may be reached through a route.

@@ -10,8 +10,9 @@ mod pods;
 pub mod unserved;
 mod watchers;
 
-use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::borrow::{Borrow, Cow};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::hash::{Hash, Hasher};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::task::{Wake as _, Waker};
@@ -73,7 +74,7 @@ pub struct ResourceCache {
 
 struct Shared {
     catalog: Arc<dyn Catalog>,
-    topics: Mutex<HashMap<Arc<Leg>, Arc<Topic>>>,
+    topics: Mutex<HashSet<ByLeg>>,
     suspects: unserved::Suspects,
     routes: Mutex<RoutesKnown>,
     diverted: watch::Sender<BTreeSet<ServiceId>>,
@@ -110,11 +111,34 @@ impl RoutesKnown {
 }
 
 struct Topic {
-    leg: Arc<Leg>,
+    leg: Leg,
     cache: Weak<Shared>,
     follower: Follower,
     state: Mutex<State>,
 }
+
+/// A topic as a member of a set, so that its leg is stored once.
+struct ByLeg(Arc<Topic>);
+
+impl Borrow<Leg> for ByLeg {
+    fn borrow(&self) -> &Leg {
+        &self.0.leg
+    }
+}
+
+impl Hash for ByLeg {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.0.leg.hash(state);
+    }
+}
+
+impl PartialEq for ByLeg {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.leg == other.0.leg
+    }
+}
+
+impl Eq for ByLeg {}
 
 #[derive(Default)]
 struct State {
@@ -140,10 +164,10 @@ struct Latest {
     served: Served,
     routes: Routes,
     /// The backends of each route that applies.
-    resolved: Vec<Vec<Part>>,
+    resolved: Box<[Vec<Part>]>,
     outages: Outages,
-    /// The last assignment that was built and suits every class, with its name.
-    common: Mutex<Option<(Arc<str>, Lookup)>>,
+    /// The last assignment that was built and suits every class.
+    common: Mutex<Option<Encoded>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -381,8 +405,7 @@ impl ResourceCache {
     /// The number of watched resources.
     #[must_use]
     pub fn len(&self) -> usize {
-        let topics: Vec<_> = self.shared.topics.lock().values().cloned().collect();
-        topics.iter().map(|topic| topic.state.lock().resources.len()).sum()
+        self.shared.all_topics().iter().map(|topic| topic.state.lock().resources.len()).sum()
     }
 
     /// Whether no resource is watched.
@@ -395,21 +418,25 @@ impl ResourceCache {
 impl Shared {
     fn topic(self: &Arc<Self>, leg: &Leg) -> Arc<Topic> {
         let mut topics = self.topics.lock();
-        if let Some(topic) = topics.get(leg) {
+        if let Some(ByLeg(topic)) = topics.get(leg) {
             return topic.clone();
         }
-        let leg = Arc::new(leg.clone());
         let topic =
             Topic { leg: leg.clone(), cache: Arc::downgrade(self), follower: Follower::new(), state: Mutex::default() };
-        topics.entry(leg).or_insert(Arc::new(topic)).clone()
+        let topic = Arc::new(topic);
+        topics.insert(ByLeg(topic.clone()));
+        topic
+    }
+
+    fn all_topics(&self) -> Vec<Arc<Topic>> {
+        self.topics.lock().iter().map(|ByLeg(topic)| topic.clone()).collect()
     }
 
     /// Replaces the routes and wakes the topics whose routes changed.
     fn reroute(&self, now: RoutesKnown) {
         let before = std::mem::replace(&mut *self.routes.lock(), now);
         // A topic created after this snapshot reads the new routes from the start.
-        let topics: Vec<_> = self.topics.lock().values().cloned().collect();
-        for topic in topics {
+        for topic in self.all_topics() {
             if before.of(&topic.leg) != self.routes.lock().of(&topic.leg) {
                 topic.wake();
             }
@@ -419,7 +446,7 @@ impl Shared {
     /// Wakes the topics whose hostnames may have changed.
     fn replace_details(&self, now: &Arc<Details>) {
         let before = std::mem::replace(&mut *self.details.lock(), now.clone());
-        for topic in self.topics.lock().values() {
+        for ByLeg(topic) in &*self.topics.lock() {
             let service = &topic.leg.query.service;
             if before.synced != now.synced || before.services.get(service) != now.services.get(service) {
                 topic.wake_by_ref();
@@ -437,8 +464,14 @@ impl Shared {
             return self.encode(key, parsed, latest);
         }
         let mut common = latest.common.lock();
-        common.take_if(|(name, _)| *name != key.name);
-        common.get_or_insert_with(|| (key.name.clone(), self.encode(key, parsed, latest))).1.clone()
+        if let Some(assignment) = common.as_ref().filter(|assignment| *assignment.name() == key.name) {
+            return Lookup::Present(assignment.clone());
+        }
+        let lookup = self.encode(key, parsed, latest);
+        if let Lookup::Present(assignment) = &lookup {
+            *common = Some(assignment.clone());
+        }
+        lookup
     }
 
     fn encode(&self, key: &Key, parsed: &Target, Latest { served, routes, resolved, outages, .. }: &Latest) -> Lookup {
@@ -491,7 +524,7 @@ impl Topic {
                     let routes = routes.of(service.port, query.scope).into_iter().flatten();
                     routes.map(|route| call::resolve(query, service, &route.backends(), lookup)).collect()
                 }
-                _ => Vec::new(),
+                _ => Box::default(),
             };
             let outages = before.map(|it| it.outages.clone().after(&it.served, &served)).unwrap_or_default();
             Arc::new(Latest { served, routes, resolved, outages, common: Mutex::default() })

@@ -3,22 +3,21 @@
 //! C-core keeps an unused locality's connections for 15 minutes, and reuses them if the name returns. After packet loss,
 //! calls on them would wait for the kernel's next retransmission.
 
-use std::collections::BTreeMap;
-
 use portolan_core::catalog::model::Served;
+use portolan_topology::flat_map::FlatMap;
 use portolan_topology::names::Locality;
 use portolan_topology::plan::Reason;
 
 /// How often each locality has stopped being usable.
 #[derive(Debug, Default, Clone)]
-pub(super) struct Outages(BTreeMap<Locality, u64>);
+pub(super) struct Outages(FlatMap<Locality, u64>);
 
 impl Outages {
     /// Adds the outages that began between two answers.
     pub(super) fn after(mut self, before: &Served, now: &Served) -> Self {
         if !usable(before).eq(usable(now)) {
             for lost in usable(before).filter(|locality| usable(now).all(|it| it != *locality)) {
-                *self.0.entry(lost.clone()).or_default() += 1;
+                *self.0.get_or_insert_with(lost, u64::default) += 1;
             }
         }
         self

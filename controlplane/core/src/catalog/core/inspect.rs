@@ -67,13 +67,19 @@ impl Core {
                 port,
                 plan: planned.served.plan.to_plan(),
                 watched: true,
-                duplicates: planned.duplicates.clone(),
-                waiting: planned.waiting.clone(),
+                duplicates: planned.exceptions().duplicates.clone(),
+                waiting: planned.exceptions().waiting.clone(),
             });
         }
         let planned = self.plan(&[key], now, Waiting::Counted).pop()?;
         let waiting = BTreeSet::new();
-        Some(Explanation { port, plan: planned.expected(), watched: false, duplicates: planned.duplicates, waiting })
+        Some(Explanation {
+            port,
+            plan: planned.expected(),
+            watched: false,
+            duplicates: planned.exceptions().duplicates.clone(),
+            waiting,
+        })
     }
 
     /// The answer that is or would be served for `call`. An unwatched plan includes localities without their endpoints.
@@ -94,7 +100,7 @@ impl Core {
     pub(in crate::catalog) fn duplicates(&self) -> BTreeMap<ServiceId, BTreeSet<Duplicate>> {
         let mut duplicates: BTreeMap<ServiceId, BTreeSet<Duplicate>> = BTreeMap::new();
         for (key, planned) in self.plans.with_duplicates() {
-            duplicates.entry(key.service.clone()).or_default().extend(planned.duplicates.iter().cloned());
+            duplicates.entry(key.service.clone()).or_default().extend(planned.exceptions().duplicates.iter().cloned());
         }
         duplicates
     }

@@ -1,6 +1,6 @@
 //! Moves each served plan toward its target, and keeps the ramp state of plans without subscribers. Pure.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::catalog::endpoints::Endpoints;
 use crate::catalog::inputs::Inputs;
 use crate::catalog::model::ServedService;
 use crate::catalog::planner::Prepared;
-use crate::catalog::plans::Planned;
+use crate::catalog::plans::{Exceptions, Planned};
 use crate::catalog::ramp::Ramp;
 use crate::catalog::resolve::{FIRST_ANSWER, SETTLE, all_reported};
 use crate::catalog::served::NameScope;
@@ -48,9 +48,10 @@ impl Core {
     }
 
     /// The ramp state of every plan.
-    pub(in crate::catalog) fn to_remember(&self, now: Duration) -> BTreeMap<Key, Remembered> {
-        let keys = self.plans.iter().map(|(key, _)| key).chain(self.remembered.keys());
-        keys.filter_map(|key| Some((key.clone(), self.remembered(key, now)?))).collect()
+    pub(in crate::catalog) fn to_remember(&self, now: Duration) -> impl Iterator<Item = (Key, Remembered)> {
+        let unwatched = self.remembered.keys().filter(|key| self.plans.get(key).is_none());
+        let keys = self.plans.iter().map(|(key, _)| key).chain(unwatched);
+        keys.filter_map(move |key| Some((key.clone(), self.remembered(key, now)?)))
     }
 
     /// Moves the plan of `key` toward `wanted`. `awaits_share`: a locality will get a share once its endpoints arrive.
@@ -112,9 +113,12 @@ impl Core {
             paced,
             wake,
             served: Arc::new(served),
-            duplicates: duplicates.clone(),
-            waiting,
-            other_ports: assembled.other_ports.clone(),
+            exceptions: Exceptions {
+                duplicates: duplicates.clone(),
+                waiting,
+                other_ports: assembled.other_ports.clone(),
+            }
+            .if_any(),
             unanswered: settles_in.is_some(),
         }
     }

@@ -117,7 +117,7 @@ fn compare(held: &Planned, fresh: &Planned<Paced>) -> Option<&'static str> {
         Some("policy")
     } else if endpoints.any(|(locality, fresh)| held.served.endpoints.get(locality).is_some_and(|held| held != fresh)) {
         Some("endpoints")
-    } else if (held.target, &held.other_ports) != (fresh.target, &fresh.other_ports) {
+    } else if (held.target, &held.exceptions().other_ports) != (fresh.target, &fresh.exceptions().other_ports) {
         Some("plan")
     } else if held.wake.is_none() && (held.unanswered || shares.any(has_moved)) {
         Some("timer")

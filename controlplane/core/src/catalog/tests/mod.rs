@@ -324,9 +324,9 @@ fn unwatched_queries_are_released() {
     assert_eq!(world.wanted(), [].into());
     assert_eq!(world.core.watched(), [].into());
     // The plan's ramp state is kept for a while.
-    assert_eq!(world.core.to_remember(world.now).len(), 1);
+    assert_eq!(world.core.to_remember(world.now).count(), 1);
     world.wait(seconds(2 * 3600));
-    assert_eq!(world.core.to_remember(world.now).len(), 0);
+    assert_eq!(world.core.to_remember(world.now).count(), 0);
 }
 
 /// `a.shop` runs in `east-a` and `west-a`. A Drain of `east-a` starts at the wall time `begins`.

@@ -86,7 +86,7 @@ fn a_backend_follows_changes_of_the_dialed_policy_and_keeps_its_own_saved_plan()
     world.policy("locality: {allowedRegions: [east]}");
     assert_eq!((shown(&routed.borrow()).len(), shown(&direct.borrow()).len()), (0, 1));
 
-    let keys = Vec::from_iter(world.core.to_remember(world.now).into_keys());
+    let keys = Vec::from_iter(std::collections::BTreeMap::from_iter(world.core.to_remember(world.now)).into_keys());
     assert_eq!(serde_json::from_str::<Vec<Key>>(&serde_json::to_string(&keys).unwrap()).unwrap(), keys);
     assert_eq!(serde_json::to_string(&keys[0]).unwrap(), serde_json::to_string(&keys[0].plan).unwrap());
     assert_eq!(keys.len(), 2);

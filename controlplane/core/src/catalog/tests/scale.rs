@@ -125,7 +125,7 @@ async fn only_what_changed_is_written_and_everything_is_read_back() {
     let bytes = written(&mut world).await;
     assert!((1..5000).contains(&bytes), "{bytes}");
     assert_eq!(memory::load_services(&*disk).unwrap().unwrap().services, world.inputs.local.services);
-    assert_eq!(memory::load_plans(&*disk).unwrap(), world.core.to_remember(world.now).into_iter().collect());
+    assert_eq!(memory::load_plans(&*disk).unwrap(), world.core.to_remember(world.now).collect());
 }
 
 /// Prints the CPU time of one pass over 1,000 services, each with ten pods in three clusters and clients in three localities.

@@ -52,7 +52,7 @@ fn a_restriction_and_an_edit_of_the_boundaries_apply_at_once() {
 fn a_saved_plan_does_not_outlive_a_restriction() {
     let mut world = world("10.0.0.1:80!");
     assert_eq!(world.shown(query("a.shop", "e1/east-a"))[0], WEST);
-    let saved = world.core.to_remember(world.now).into_iter().collect();
+    let saved = world.core.to_remember(world.now).collect();
     world.local("a.shop", &[("e1", &["10.0.0.1:80"])]);
     world.policy("stayWithin: Region");
     world.core = Core::new(world.inputs.clone(), saved, world.now);

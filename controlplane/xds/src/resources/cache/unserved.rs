@@ -63,7 +63,7 @@ impl ResourceCache {
         let suspects = self.shared.suspects.0.lock().clone();
         let mut found = Vec::new();
         for leg in suspects {
-            let Some(topic) = self.shared.topics.lock().get(&leg).cloned() else { continue };
+            let Some(topic) = self.shared.topics.lock().get(&leg).map(|topic| topic.0.clone()) else { continue };
             let state = topic.state.lock();
             let Some(source) = &state.source else { continue };
             let (query, served) = (&leg.query, &source.latest.served);
