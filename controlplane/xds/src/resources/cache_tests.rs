@@ -137,6 +137,15 @@ async fn what_nobody_watches_goes_and_can_come_back() {
 }
 
 #[tokio::test]
+async fn a_watch_that_outlives_its_cache_still_ends_the_subscription() {
+    let case = Case::new();
+    let (watch, catalog) = (case.watch(Kind::Eds, ClientClass::Envoy).1, case.catalog.clone());
+    drop((case, watch));
+    settle().await;
+    assert_eq!(catalog.watchers(), 0);
+}
+
+#[tokio::test]
 async fn a_name_that_means_nothing_is_not_watched() {
     let case = Case::new();
     let watcher: Arc<dyn Watcher> = Arc::new(Listener::default());
