@@ -29,7 +29,13 @@ class Proxy(Lab):
         self.addCleanup(channel.close)
         self.assertEqual(self.answers(), {"east-a"})
         self.expect(channel, "east-a:grpc")
-        self.until(lambda: self.assertIn("east-a", self.portolan("loads cart.shop")))
+
+        def calls_are_reported():
+            # Envoy may discard the calls from a cluster's first report interval, so they must continue.
+            self.assertEqual(self.answers(), {"east-a"})
+            self.assertIn("east-a", self.portolan("loads cart.shop"))
+
+        self.until(calls_are_reported)
         self.east[0].stop()
         self.assertEqual(self.answers(), {"east-b"})
         for pod in self.east:
