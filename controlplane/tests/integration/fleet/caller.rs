@@ -123,7 +123,8 @@ fn add(total: &mut f64, more: f64) -> u64 {
     (total.floor() - before) as u64
 }
 
-fn share(assignment: &Assignment, region: &str) -> f64 {
+/// The share of calls that `assignment` sends to `region`.
+pub fn share(assignment: &Assignment, region: &str) -> f64 {
     let Some(first) = assignment.priorities.get(&0) else { return 0.0 };
     f64::from(first.get(region).copied().unwrap_or(0)) / f64::from(first.values().sum::<u32>())
 }

@@ -11,6 +11,7 @@ mod drains;
 mod feedback;
 mod lease;
 mod outages;
+mod overrides;
 mod replicas;
 mod traffic;
 mod world;

@@ -222,28 +222,33 @@ impl Fleet {
 
     /// The same, with a client at each of `nodes` that watches `checkout.shop`.
     pub fn new(seed: u64, nodes: &[&'static str]) -> Self {
-        let (mut fleet, several) = (Self::without_clients(seed, nodes), nodes.len() > 1);
-        for node in nodes {
-            let client = fleet.client(node, "checkout.shop:8080");
-            fleet.received.insert(*node, client.received.clone());
-            // With several replicas, tests may kill a client's control plane, so a broken stream is not an error.
-            fleet.sim.client(client.id.clone(), async move {
-                let ended = client.run().await;
-                if several { Ok(()) } else { ended }
-            });
-        }
+        let mut fleet = Self::without_clients(seed, nodes);
+        nodes.iter().for_each(|node| fleet.connect(node));
         fleet
     }
 
-    /// A new client in `us-1` that subscribes to `service` at the control plane `at`.
+    /// Starts a client that watches `checkout.shop` at the control plane `at`, in place of any earlier one.
+    pub fn connect(&mut self, at: &'static str) {
+        let (client, several) = (self.client(at, "checkout.shop:8080"), self.planes.len() > CLUSTERS.len());
+        self.received.insert(at, client.received.clone());
+        // With several replicas, tests may kill a client's control plane, so a broken stream is not an error.
+        self.sim.client(client.id.clone(), async move {
+            let ended = client.run().await;
+            if several { Ok(()) } else { ended }
+        });
+    }
+
+    /// A new client in the cluster of the control plane `at`, which subscribes to `service` there.
     fn client(&mut self, at: &str, service: &'static str) -> Client {
+        let own = self.planes[at].0.cluster.as_str();
+        let (cluster, _, zone, _) = CLUSTERS.into_iter().find(|(name, ..)| *name == own).unwrap();
         self.clients += 1;
         Client {
             id: format!("client-{}", self.clients),
             credentials: self.credentials.clone(),
-            cluster: "a",
+            cluster,
             host: host_of(at),
-            zone: "us-1",
+            zone,
             service,
             received: Received::default(),
             nacks: self.nacks.clone(),
@@ -272,6 +277,13 @@ impl Fleet {
 
     /// Sends a request that must succeed to the admin API of the control plane `at`.
     pub fn request(&mut self, at: &str, method: &str, path: &str, body: &str) -> serde_json::Value {
+        let (status, answer) = self.try_request(at, method, path, body);
+        assert_eq!(status, 200, "{answer}");
+        answer
+    }
+
+    /// Like [`Fleet::request`], for any outcome. Returns the HTTP status and the body.
+    pub fn try_request(&mut self, at: &str, method: &str, path: &str, body: &str) -> (u16, serde_json::Value) {
         let (host, length) = (host_of(at), body.len());
         let request = format!(
             "{method} {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\ncontent-type: application/json\r\n\
@@ -289,8 +301,8 @@ impl Fleet {
         });
         self.until("the admin API answers", |_| response.lock().is_some());
         let response = response.lock().take().unwrap();
-        assert!(response.starts_with("HTTP/1.1 200"), "{response}");
-        serde_json::from_str(response.split_once("\r\n\r\n").unwrap().1).unwrap()
+        let (head, body) = response.split_once("\r\n\r\n").unwrap();
+        (head.split(' ').nth(1).unwrap().parse().unwrap(), serde_json::from_str(body).expect(&response))
     }
 
     /// A fleet whose clusters have synced and formed a Raft group, and whose client has all endpoints.
@@ -485,6 +497,11 @@ impl Fleet {
         self.crash(of);
         self.pass(Duration::from_secs(2));
         self.bounce(of);
+    }
+
+    /// The disk of the control plane `of`.
+    pub fn disk(&self, of: &str) -> &MemoryDisk {
+        &self.planes[of].0.disk
     }
 
     /// Sets the replica list of the control plane of `of`, effective at its next start.

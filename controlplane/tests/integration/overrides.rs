@@ -1,4 +1,4 @@
-//! The commands as an operator runs them, against control planes on loopback.
+//! The commands for local overrides as an operator runs them, against control planes on loopback.
 
 use std::sync::Arc;
 
