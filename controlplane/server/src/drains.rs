@@ -63,7 +63,7 @@ pub(crate) async fn run(
         for payload in shared.topic(REPORTERS).filter_map(|(_, entries)| entries.get(REPORTERS)) {
             reporters.extend(payload.as_chunks::<8>().0.iter().copied().map(u64::from_be_bytes));
         }
-        let mut measured = meter.measure(&cluster, subjects, &reporters);
+        let mut measured = meter.measure(&federation.full_topology(), &cluster, subjects, &reporters);
         measured.values_mut().for_each(|it| it.provisional |= Instant::now() < reconnected);
         slot.send_replace(Arc::new(summaries.exchange(measured)));
         sleep(INTERVAL).await;

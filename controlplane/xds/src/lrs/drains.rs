@@ -10,8 +10,9 @@ use envoy_types::pb::envoy::config::core::v3::Node;
 use parking_lot::Mutex;
 use portolan_core::catalog::served::NameScope;
 use portolan_core::measurement::{MAX_AGE, Measurement, Subject, WINDOW};
-use portolan_core::networks::ADDRESS_KEY;
+use portolan_core::networks::{ADDRESS_KEY, behind_gateways};
 use portolan_topology::names::{ClusterName, Locality};
+use portolan_topology::topology::Topology;
 use tokio::time::Instant;
 
 use crate::resources::name::is_cluster_local;
@@ -60,6 +61,10 @@ struct Tally {
     earlier: VecDeque<(Instant, [f64; 2])>,
     calling: Callers,
     open: Callers,
+    /// The clusters on other networks that have a zone in the scope. Their gateways choose the zone of a call.
+    gateways: BTreeSet<ClusterName>,
+    /// Who calls a route's backend there that the drain does not name. The gateways neither move nor count those calls.
+    unnamed: Callers,
 }
 
 /// One client of each name, and when it last reported it.
@@ -118,6 +123,7 @@ impl DrainMeter {
     /// two streams may reach different ones.
     pub fn measure(
         &self,
+        topology: &Topology,
         cluster: &ClusterName,
         subjects: BTreeMap<String, Subject>,
         reporters: &BTreeSet<u64>,
@@ -133,9 +139,13 @@ impl DrainMeter {
         });
         tallies.retain(|key, _| subjects.contains_key(key));
         for (key, subject) in subjects {
-            let (sequence, calls, earlier, calling, open) = Default::default();
+            let zones = behind_gateways(topology, cluster)
+                .flat_map(|it| it.zones.iter().filter_map(|zone| topology.locality(&it.name, Some(zone))));
+            let remote = zones.filter(|zone| subject.scope.contains(zone)).map(|zone| zone.cluster).collect();
+            let (sequence, calls, earlier, calling, open, gateways, unnamed) = Default::default();
             let entry = tallies.entry(key).and_modify(|tally| tally.subject.is_full = subject.is_full);
-            entry.or_insert(Tally { subject, sequence, calls, earlier, calling, open });
+            entry.or_insert(Tally { subject, sequence, calls, earlier, calling, open, gateways, unnamed }).gateways =
+                remote;
         }
         let measure = |tally: &mut Tally| {
             let mut found = tally.measure(cluster, &silent);
@@ -192,6 +202,12 @@ impl Tally {
         for (name, client) in self.open.recent() {
             found.open.add(format!("{client} in {cluster} has calls open to {name}"));
         }
+        for (backend, client) in self.unnamed.recent() {
+            found.unmeasured.add(format!(
+                "{client} in {cluster} calls the backend {backend} through a gateway, which does not apply this \
+                 drain to it: add the backend to the drain's services"
+            ));
+        }
         for (client, names) in silent {
             if names.iter().any(|name| covers(&self.subject, target(name).as_ref())) {
                 found.unmeasured.add(format!("{} in {cluster} sends no load reports", short(client)));
@@ -241,6 +257,12 @@ impl MeteredStream {
                 }
                 tally.calls[0] += issued as f64;
                 if !tally.subject.scope.contains(&destination) {
+                    if let Some(Target { name: backend, .. }) = &target
+                        && tally.gateways.contains(&destination.cluster)
+                        && !tally.subject.covers(&backend.service)
+                    {
+                        tally.unnamed.note(&backend.service.to_string(), &self.node);
+                    }
                     continue;
                 }
                 tally.calls[1] += issued as f64;
