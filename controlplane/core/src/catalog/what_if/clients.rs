@@ -32,7 +32,11 @@ pub(super) struct Backend<'a> {
 
 impl<'a> Backend<'a> {
     /// The localities with ready endpoints that `client` can use.
-    fn destinations(self, topology: &'a Topology, client: &'a Locality) -> impl Iterator<Item = &'a Locality> {
+    pub(super) fn destinations(
+        self,
+        topology: &'a Topology,
+        client: &'a Locality,
+    ) -> impl Iterator<Item = &'a Locality> {
         let (view, policy) = (&self.prepared.assembled.view, &self.prepared.policy);
         let ready = view.localities.iter().filter(|(_, state)| state.endpoints.ready > 0).map(|(locality, _)| locality);
         ready.filter(move |it| {

@@ -187,7 +187,17 @@ impl<'a> Service<'a> {
         }
     }
 
+    /// Whether this cluster's clients can use endpoints that remain after `change`, by the plan that their calls follow.
+    fn can_fail_over(&self, change: &Change) -> bool {
+        let prepared = self.partners.first().filter(|_| self.is_canary).unwrap_or(&self.prepared);
+        self.topology.locality(self.cluster, None).is_some_and(|client| {
+            let mut destinations = Backend { prepared, private_in: None }.destinations(self.topology, &client);
+            destinations.any(|it| !contains(&change.lose, it))
+        })
+    }
+
     fn apply(&mut self, change: &Change) {
+        let is_confined = self.stable_private && !self.can_fail_over(change);
         for Prepared { assembled, local_demand, policy, .. } in self.partners.iter_mut().chain([&mut self.prepared]) {
             let view = &mut assembled.view;
             view.demand.retain(|source, _| view.liveness.get(&source.cluster) != Some(&Liveness::Failed));
@@ -195,11 +205,11 @@ impl<'a> Service<'a> {
                 state.recount(EndpointCounts { total: state.endpoints.total, ..EndpointCounts::default() });
             }
             let ends = |source: &Locality| change.lost_demand == LostDemand::Ends && contains(&change.lose, source);
-            // The calls to a service that is not exported end when its cluster is lost, unless a stable backend takes them.
+            // The calls to a service that is not exported end when its cluster is lost, unless another cluster takes them.
             let is_gone = |source: &Locality| {
                 self.private && source.cluster == *self.cluster && cover(&change.lose, self.cluster, self.topology)
             };
-            view.demand.retain(|source, _| !(ends(source) || (self.stable_private && is_gone(source))));
+            view.demand.retain(|source, _| !(ends(source) || (is_confined && is_gone(source))));
             local_demand.retain(|source, _| !(ends(source) || is_gone(source)));
             let rates = view.demand.values_mut().chain(local_demand.values_mut());
             rates.for_each(|rate| *rate *= change.demand.unwrap_or(1.0));

@@ -222,8 +222,11 @@ fn local_drains_and_private_endpoints_apply_to_their_own_cluster() {
     let private = Context { exported: Arc::new(LocalServices { synced: true, ..Default::default() }), ..context };
     let cart = only(ask_in(&world, &lose(&["zone=w1"]), &private));
     assert_eq!((cart.after.unserved, loads(&cart)), (100.0, vec![100.0, 100.0, 0.0]));
+    // The calls of east-a fail over to a cluster that exports the service, and end only if none is left.
     let cart = only(ask_in(&world, &lose(&["cluster=east-a"]), &private));
-    assert_eq!((cart.after.outcome, cart.after.demand), (Outcome::Ok, 100.0));
+    assert_eq!((cart.after.outcome, loads(&cart)), (Outcome::Ok, vec![0.0, 0.0, 300.0]));
+    let cart = only(ask_in(&world, &lose(&["cluster=east-a", "zone=w1"]), &private));
+    assert_eq!(cart.after.demand, 100.0);
 }
 
 #[test]
