@@ -160,6 +160,7 @@ impl PolicyService {
         match outcome {
             Outcome::Applied { revision } | Outcome::Unchanged { revision } => {
                 warnings.extend(self.concurrent_drain_warning(&unforced, before.revision + 1..revision, at));
+                warnings.extend(self.divergence_warning());
                 Ok(Some(Written { revision, dry_run, objects, warnings }))
             }
             Outcome::Conflict { found, .. } if !unforced.is_empty() && found > before.revision => Ok(None),
@@ -184,6 +185,17 @@ impl PolicyService {
         let mut others = owners.filter(|owner| *owner != writer).peekable();
         // Request no takeover if there is nothing to take over, so that a concurrent write keeps its owner.
         others.peek().is_some() && others.all(abandoned)
+    }
+
+    /// Names the clusters that a write may not reach, because their policy is not a copy of this cluster's.
+    fn divergence_warning(&self) -> Option<String> {
+        let clusters = self.agreement.clusters();
+        let names = Vec::from_iter(clusters.keys().map(ClusterName::as_str)).join(", ");
+        (!clusters.is_empty()).then(|| {
+            format!(
+                "this may not take effect in {names}, whose policy differs from this cluster's; see `portolan status`"
+            )
+        })
     }
 
     /// Rejects Drains that would leave a service without ready endpoints. Forced Drains only get a warning.

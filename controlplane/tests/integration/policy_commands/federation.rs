@@ -196,6 +196,9 @@ async fn different_policy_at_the_same_revision_is_reported_until_a_restore() {
     }
     let drain = federation.until(EAST, "/api/v1/policies/Drain/region-east", |_| true).await;
     assert_eq!([&condition(&drain, "Programmed")["status"], &condition(&drain, "Drained")["status"]], ["False"; 2]);
+    fs::write(federation.site.path("policy.yaml"), POLICY).unwrap();
+    let ran = federation.run(EAST, "policy apply -f policy.yaml --dry-run").await;
+    assert!(ran.err.contains("this may not take effect in west-a, whose policy differs"), "{ran:?}");
 
     federation.ok(EAST, "policy backup backup.json").await;
     federation.ok(EAST, "policy restore backup.json --yes").await;
