@@ -64,10 +64,13 @@ impl Run {
         self.system.clients.values().filter(|client| client.call.name.is_federated()).cloned().collect()
     }
 
+    /// Asks the client's own replica: only that has its ramps and hold-downs.
     fn explain(&mut self, client: &Client) -> Result<Option<Value>, Violation> {
+        let Some(replica) = self.system.serving(client).cloned() else { return Ok(None) };
         let (call, zone) = (&client.call, client.locality.zone_name());
         let line = format!("GET explain/{}:{}?from={zone}&cluster=c{}", call.service, PORTS[call.port].1, call.cluster);
-        Ok(self.ok(call.cluster, &line, "")?.filter(|_| self.shown(client).is_some()))
+        let response = self.ask(&replica, &line, "")?;
+        Ok(response.filter(|(status, _)| *status == 200 && self.shown(client).is_some()).map(|(_, body)| body))
     }
 
     pub fn check_explain(&mut self) -> Result<(), Violation> {
@@ -96,10 +99,16 @@ impl Run {
         // Without calls, a path is not tested, and keeps its verdict.
         while !self.system.has_faults() && self.now() < end && self.system.clients.values().all(|it| it.rate.get() > 0)
         {
+            if self.has_lost_policy() {
+                break;
+            }
             let mut is_resting = true;
+            self.system.read_replicas();
             for client in self.system.clients.clone().into_values() {
                 let explained = self.explain(&client)?.unwrap_or_default().to_string();
-                is_resting &= !explained.contains("\"ramping\"") && !explained.contains("\"heldDown\"");
+                // Endpoints that another cluster has removed in bulk count as not ready for a minute.
+                is_resting &=
+                    ["\"ramping\"", "\"heldDown\"", "\"nothingReady\""].iter().all(|it| !explained.contains(it));
                 is_resting &= self.shown(&client).is_some_and(|shown| {
                     let will_change = |it: &Value| match it["status"]["phase"].as_str() {
                         None | Some("Ended") => false,
@@ -115,6 +124,12 @@ impl Run {
             self.pass(5)?;
         }
         Ok(false)
+    }
+
+    /// Whether writes were lost, and `status` says so. Clusters may then apply different policy until a restore.
+    fn has_lost_policy(&self) -> bool {
+        let mut shown = self.system.all_replicas().filter_map(|replica| replica.state.shown.borrow().clone());
+        self.oracle.ledger.is_none() && shown.any(|it| it.reports_lost_policy())
     }
 
     /// Spill by capacity has a dead band of 5 points, so it depends on what happened before.

@@ -10,7 +10,7 @@ use crate::history::{Drain, Event, History, Policy, Stop, Target};
 use crate::oracle::ledger::Ledger;
 use crate::oracle::{Invariant, Oracle, REACTION, Violation};
 use crate::system::System;
-use crate::system::replica::Response;
+use crate::system::replica::{Replica, Response};
 
 /// The longest that the manual lets a write take, and a margin.
 const REQUEST_SECONDS: u64 = 70;
@@ -84,7 +84,11 @@ impl Run {
 
     /// Sends a request to a replica of `cluster`. Returns `None` if none runs or answers.
     pub fn request(&mut self, cluster: usize, line: &str, body: &str) -> Result<Option<Response>, Violation> {
-        let Some(slot) = self.system.send(cluster, line, body) else { return Ok(None) };
+        self.system.any_replica(cluster).map_or(Ok(None), |replica| self.ask(&replica, line, body))
+    }
+
+    pub fn ask(&mut self, replica: &Replica, line: &str, body: &str) -> Result<Option<Response>, Violation> {
+        let Some(slot) = replica.send(line, body) else { return Ok(None) };
         for _ in 0..REQUEST_SECONDS {
             self.pass(1)?;
             if let Some(response) = slot.take() {
@@ -116,7 +120,7 @@ impl Run {
                 // Nothing depends on the answers.
                 for (at, drain) in drains {
                     let (line, body) = self.drain_request(drain);
-                    self.system.send(*at, &line, &body);
+                    self.system.any_replica(*at).and_then(|replica| replica.send(&line, &body));
                 }
             }
             Event::Undrain { at, scope, local } => {

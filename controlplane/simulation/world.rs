@@ -8,6 +8,8 @@ use crate::system::envoy::{Forwarding, INBOUND_PORT};
 
 /// A replaced pod serves for this many more seconds, as with a `preStop` hook.
 const GRACE: u64 = 5;
+/// How long a zone still expects its former pods after a scale-down: the manual's 20 s, and the time to notice it.
+const PEAK: u64 = 22;
 
 #[derive(Debug, Clone)]
 pub struct Pod {
@@ -47,8 +49,12 @@ pub struct World {
     pub skews: BTreeMap<usize, i64>,
     /// The pods that were starting when a new primary Service first listed them.
     pub starting_in_primary: BTreeSet<IpAddr>,
-    /// The pods that were starting while their cluster's only record of earlier pods was lost.
-    pub starting_without_history: BTreeSet<IpAddr>,
+    /// The starting pods that count as failed: their cluster lost its only record of earlier pods, or had just removed some.
+    pub starting_as_failed: BTreeSet<IpAddr>,
+    /// When each cluster last reduced the pods of each service.
+    scaled_down: BTreeMap<(usize, String), u64>,
+    /// The clusters that have been without a control plane that kept its disk.
+    pub rebuilt: BTreeSet<usize>,
     addresses: u32,
 }
 
@@ -163,6 +169,9 @@ impl World {
         match event.clone() {
             Event::Scale { service, cluster, pods } => {
                 self.services.insert((cluster, service.clone()));
+                if pods < self.per_zone(&service, cluster) {
+                    self.scaled_down.insert((cluster, service.clone()), self.now);
+                }
                 self.scale(&service, cluster, pods, PodState::Healthy);
             }
             Event::Rollout { service, cluster } => {
@@ -222,9 +231,10 @@ impl World {
 
     /// Notes that the control plane of `cluster` may see its pods for the first time when it starts.
     pub fn lose_history(&mut self, cluster: usize) {
+        self.rebuilt.insert(cluster);
         let pods =
             self.pods.iter().filter(|(_, pod)| pod.locality.cluster == cluster && pod.state == PodState::Starting);
-        self.starting_without_history.extend(pods.map(|(address, _)| *address));
+        self.starting_as_failed.extend(pods.map(|(address, _)| *address));
     }
 
     fn per_zone(&self, service: &str, cluster: usize) -> usize {
@@ -243,7 +253,11 @@ impl World {
             for _ in here.len()..pods {
                 self.addresses += 1;
                 let pod = Pod { service: service.to_owned(), locality, state, removed: None };
-                self.pods.insert(Ipv4Addr::from(0x0a00_0000 + self.addresses).into(), pod);
+                let address = Ipv4Addr::from(0x0a00_0000 + self.addresses).into();
+                self.pods.insert(address, pod);
+                if self.scaled_down.get(&(cluster, service.to_owned())).is_some_and(|at| self.now < at + PEAK) {
+                    self.starting_as_failed.insert(address);
+                }
             }
         }
     }

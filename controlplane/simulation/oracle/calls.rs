@@ -2,7 +2,7 @@
 
 use super::rules::Rules;
 use super::{Invariant, Report};
-use crate::history::{Locality, Name, PodState, canary_of, split};
+use crate::history::{EnvoyState, Locality, Name, PodState, canary_of, split};
 use crate::system::System;
 use crate::system::balancer::{Flow, flows};
 use crate::system::client::Client;
@@ -12,6 +12,9 @@ use crate::world::{Pod, World};
 
 /// Path health may spend a few calls on tests of a faulty path.
 const TOLERANCE: f64 = 0.03;
+
+/// A cluster that probes, the name of a service port, and the cluster in which it probes that port.
+pub type Probed = (usize, String, usize);
 
 /// A client that is connected to a running replica. Others keep their last configuration, which nothing is promised of.
 pub struct Caller<'a> {
@@ -131,6 +134,18 @@ impl Caller<'_> {
         self.backends.iter().flat_map(|backend| &backend.groups).filter(|group| !group.healthy.is_empty())
     }
 
+    /// What its control plane probes for it, and whether that accepts connections.
+    pub fn probes(&self) -> impl Iterator<Item = (Probed, bool)> {
+        self.backends.iter().flat_map(move |backend| {
+            backend.groups.iter().filter(|group| !group.healthy.is_empty()).map(move |group| {
+                let (from, to) = (self.client.call.cluster, group.locality.cluster);
+                let listens = group.healthy.iter().any(|address| self.world.listening(address.ip()).is_some());
+                let answers = group.locality.zone.is_none() || (listens && self.world.reaches_pods(from, to));
+                ((from, backend.cluster.clone(), to), answers)
+            })
+        })
+    }
+
     /// Returns whether the client follows the restrictions of its replica's policy.
     pub fn check_restrictions(&self, report: &mut Report) -> bool {
         report.exercise(Invariant::Restrictions, self.rules.is_restricted());
@@ -161,6 +176,12 @@ impl Caller<'_> {
         self.world.pods.values().filter(move |pod| services.contains(&pod.service))
     }
 
+    /// Whether nothing tells the client's control plane that the gateways of `cluster` are a network gateway.
+    fn assumes_gateway(&self, cluster: usize) -> bool {
+        [self.client.call.cluster, cluster].iter().all(|it| self.world.rebuilt.contains(it))
+            && self.world.envoys_of(cluster).all(|(_, envoy)| envoy.state != EnvoyState::Running)
+    }
+
     /// Every endpoint that is served as healthy must be listed, ready and exported. One of a cluster on another network is an
     /// Envoy of the client's cluster, and stands for such a pod.
     pub fn check_endpoints(&self, report: &mut Report) {
@@ -174,7 +195,10 @@ impl Caller<'_> {
             };
             for address in &group.healthy {
                 let is_current = match self.world.envoys.get(&address.ip()) {
-                    Some(envoy) => envoy.locality.cluster == self.client.call.cluster && self.own_pods().any(is_ready),
+                    Some(envoy) => {
+                        let of = envoy.locality.cluster;
+                        (of == self.client.call.cluster || self.assumes_gateway(of)) && self.own_pods().any(is_ready)
+                    }
                     None => is_ready(&self.world.pods[&address.ip()]),
                 };
                 if !is_current {
@@ -191,15 +215,15 @@ impl Caller<'_> {
         let has_pods = |service: &str| self.world.started(service).any(|pod| pod.locality == own);
         let route = self.world.route(call.cluster, &call.service);
         let prefers_zone = self.rules.field("locality")["preference"].as_str().is_none_or(|it| it == "Zone");
-        // In a zone that is seen for the first time, starting pods cannot be told from failed ones.
-        let is_first_seen = |address| {
-            self.world.starting_without_history.contains(address)
+        // In a zone that is seen for the first time or has just shrunk, starting pods cannot be told from failed ones.
+        let counts_as_failed = |address| {
+            self.world.starting_as_failed.contains(address)
                 || (route.is_some_and(|it| it.primary) && self.world.starting_in_primary.contains(address))
         };
         let looks_failed = self
             .world
             .listed(&call.service)
-            .any(|(address, pod)| pod.locality == own && pod.state == PodState::Starting && is_first_seen(address));
+            .any(|(address, pod)| pod.locality == own && pod.state == PodState::Starting && counts_as_failed(address));
         let belongs = call.name != Name::Pod
             && !looks_failed
             && has_pods(&call.service)

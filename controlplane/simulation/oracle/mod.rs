@@ -12,7 +12,7 @@ use std::rc::Rc;
 
 use serde_json::Value;
 
-use self::calls::Caller;
+use self::calls::{Caller, Probed};
 use self::ledger::Ledger;
 use self::rules::{Rules, covers, list};
 use crate::history::{Event, Name};
@@ -64,6 +64,8 @@ pub struct Report {
     findings: BTreeMap<(Invariant, String), Finding>,
     /// The invariants that applied to a case in which they could have failed.
     pub exercised: BTreeSet<Invariant>,
+    /// Whether a time limit now depends on what replicas show, so that they must be read each second.
+    needs_reading: bool,
 }
 
 impl Report {
@@ -94,6 +96,8 @@ pub struct Oracle {
     were_home: BTreeSet<usize>,
     /// By client, the newest policy whose restrictions it has followed.
     followed: BTreeMap<usize, Rc<Shown>>,
+    /// What has accepted connections while it had a client. Only there do failed probes count.
+    answered: BTreeSet<Probed>,
 }
 
 impl Oracle {
@@ -131,7 +135,9 @@ impl Oracle {
         if self.ledger.is_none() {
             self.followed.clear();
         }
+        self.answered.retain(|(cluster, ..)| !system.is_losing_history(*cluster));
         for (caller, shown) in &callers {
+            self.answered.extend(caller.probes().filter_map(|(probed, answers)| answers.then_some(probed)));
             let number = caller.client.number;
             let follows = caller.check_restrictions(report);
             match self.followed.get(&number).filter(|followed| followed.revision() > shown.revision()).zip(newest) {
@@ -155,7 +161,7 @@ impl Oracle {
             }
         }
         let calling = Vec::from_iter(callers.iter().filter(|(caller, _)| caller.client.rate.get() > 0));
-        check_outages(&calling, report);
+        check_outages(&calling, &self.answered, report);
         for (host, shown) in &replicas {
             check_drained(host, shown, &calling, report);
             check_agreement(host, shown, &replicas, self.ledger.is_none(), report);
@@ -168,6 +174,9 @@ impl Oracle {
             if shown.repairs > 0 {
                 report.lasting(Invariant::Current, host.clone(), 0, "reconciliation found a missed update".to_owned());
             }
+        }
+        if std::mem::take(&mut report.needs_reading) {
+            system.read_replicas();
         }
         self.enforce_limits(world.now)
     }
@@ -186,7 +195,7 @@ impl Oracle {
 }
 
 /// `status` names each service all of whose calls from a cluster fail.
-fn check_outages(callers: &[&(Caller<'_>, &Rc<Shown>)], report: &mut Report) {
+fn check_outages(callers: &[&(Caller<'_>, &Rc<Shown>)], answered: &BTreeSet<Probed>, report: &mut Report) {
     for (caller, shown) in callers {
         let call = &caller.client.call;
         let is_alike =
@@ -195,11 +204,16 @@ fn check_outages(callers: &[&(Caller<'_>, &Rc<Shown>)], report: &mut Report) {
         if call.name == Name::Pod || callers.iter().any(|(other, _)| is_alike(other) && other.success() > 0.0) {
             continue;
         }
+        // Calls without a connection are not reported, and a NetworkPolicy may block probes that have never been answered.
+        if caller.flows().is_empty() && caller.probes().any(|(probed, _)| !answered.contains(&probed)) {
+            continue;
+        }
         report.exercise(Invariant::Outages, caller.world.now > REACTION);
         let names_it = |problem: &Value| problem["message"].as_str().is_some_and(|text| text.contains(&call.service));
         if !list(&shown.status["problems"]).iter().any(names_it) {
             let detail =
                 format!("all calls to {} fail, and the problems are {}", call.dialed(), shown.status["problems"]);
+            report.needs_reading = true;
             report.lasting(Invariant::Outages, format!("client {}", caller.client.number), 30, detail);
         }
     }
@@ -209,10 +223,8 @@ fn check_outages(callers: &[&(Caller<'_>, &Rc<Shown>)], report: &mut Report) {
 fn check_drained(host: &str, shown: &Shown, callers: &[&(Caller<'_>, &Rc<Shown>)], report: &mut Report) {
     for drain in list(&shown.policies["items"]).iter().filter(|item| item["kind"] == "Drain") {
         let is_drained = |it: &Value| it["type"] == "Drained" && it["status"] == "True" && it["reason"] != "Partial";
-        if !list(&drain["status"]["conditions"]).iter().any(is_drained) {
-            continue;
-        }
-        report.exercise(Invariant::Drained, true);
+        let is_drained = list(&drain["status"]["conditions"]).iter().any(is_drained);
+        report.exercise(Invariant::Drained, is_drained);
         for (caller, _) in callers {
             let Caller { client, .. } = caller;
             let has_failed = |it: &Value| it["name"] == format!("c{}", client.call.cluster) && it["state"] == "failed";
@@ -220,7 +232,9 @@ fn check_drained(host: &str, shown: &Shown, callers: &[&(Caller<'_>, &Rc<Shown>)
             let landings = flows.iter().flat_map(Flow::landings);
             let inside = landings.filter(|(to, _)| covers(&drain["spec"], &client.call.service, *to));
             let rate = f64::from(client.rate.get()) * inside.map(|(_, share)| share).sum::<f64>();
-            if rate >= 1.0 && !list(&shown.status["clusters"]).iter().any(has_failed) {
+            let is_full = drain["spec"]["percent"].as_u64().is_none_or(|percent| percent == 100);
+            report.needs_reading |= rate >= 1.0 && (is_drained || (is_full && drain["status"]["phase"] != "Ended"));
+            if is_drained && rate >= 1.0 && !list(&shown.status["clusters"]).iter().any(has_failed) {
                 let subject = format!("{} at {host}, client {}", drain["metadata"]["name"], client.number);
                 // 5 s, and one for the age of what the replica has shown.
                 report.lasting(Invariant::Drained, subject, 6, format!("{rate:.0} calls a second land there"));
@@ -239,15 +253,12 @@ fn check_agreement(
 ) {
     let version = |it: &Shown| (it.status["policy"]["group"].clone(), it.policies["revision"].clone());
     let specs = |it: &Shown| Vec::from_iter(list(&it.policies["items"]).iter().map(|item| item["spec"].clone()));
-    let is_reported = |it: &Shown| {
-        list(&it.status["problems"])
-            .iter()
-            .any(|it| it["kind"] == "policy_diverged" || it["kind"] == "policy_data_lost")
-    };
     for (other, theirs) in
         all.iter().filter(|(other, theirs)| other.as_str() > host && version(theirs) == version(shown))
     {
-        if specs(shown) != specs(theirs) && !(may_differ && (is_reported(shown) || is_reported(theirs))) {
+        if specs(shown) != specs(theirs)
+            && !(may_differ && (shown.reports_lost_policy() || theirs.reports_lost_policy()))
+        {
             let detail = format!("they differ at revision {}", shown.policies["revision"]);
             report.once_settled(Invariant::Policy, format!("{host} and {other}"), 60, detail);
         }

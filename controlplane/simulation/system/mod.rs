@@ -34,7 +34,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use self::client::Client;
 use self::envoy::Envoy;
 use self::net::{Backends, ClusterNet};
-use self::replica::{Replica, Request, Response};
+use self::replica::Replica;
 use self::tally::Forwarded;
 use crate::documents;
 use crate::history::{Call, EnvoyState, Event, History, Stop};
@@ -135,6 +135,12 @@ impl System {
         self.world.lock().has_faults() || self.all_replicas().any(|replica| !replica.state.ready.get())
     }
 
+    /// Whether a replica of `cluster` has lost data, and none runs that could replace it.
+    pub fn is_losing_history(&self, cluster: usize) -> bool {
+        let all = &self.replicas[cluster];
+        all.iter().any(|it| it.state.has_lost_data.get()) && !all.iter().any(|it| it.state.ready.get())
+    }
+
     /// The true time of day.
     pub fn wall(&self) -> Timestamp {
         self.began + self.sim.elapsed()
@@ -154,10 +160,8 @@ impl System {
         }
         let ready = |all: &Vec<Rc<Replica>>| all.iter().filter(|it| it.state.ready.get()).map(|it| it.number).collect();
         self.backends.lock().ready = self.replicas.iter().map(ready).collect();
-        for (cluster, all) in self.replicas.iter().enumerate() {
-            if all.iter().any(|it| it.state.has_lost_data.get()) && !all.iter().any(|it| it.state.ready.get()) {
-                self.world.lock().lose_history(cluster);
-            }
+        for cluster in (0..self.replicas.len()).filter(|it| self.is_losing_history(*it)) {
+            self.world.lock().lose_history(cluster);
         }
         while self.sim.elapsed() < Duration::from_secs(now + 1) {
             for replica in self.all_replicas() {
@@ -195,13 +199,14 @@ impl System {
         self.wire();
     }
 
-    /// Sends an admin request, such as `GET status`, to a ready replica of `cluster`. The slot gets the response.
-    pub fn send(&mut self, cluster: usize, line: &str, body: &str) -> Option<Rc<RefCell<Option<Response>>>> {
-        let replica = self.backends.lock().next(cluster)?;
-        let response = Rc::new(RefCell::new(None));
-        let request = Request { line: line.to_owned(), body: body.to_owned(), response: response.clone() };
-        self.replicas[cluster][replica].state.requests.borrow().as_ref()?.send(request).ok()?;
-        Some(response)
+    /// The next ready replica of `cluster`, as its Service chooses.
+    pub fn any_replica(&self, cluster: usize) -> Option<Rc<Replica>> {
+        Some(self.replicas[cluster][self.backends.lock().next(cluster)?].clone())
+    }
+
+    /// Has every replica read again within a second.
+    pub fn read_replicas(&self) {
+        self.all_replicas().for_each(|replica| replica.state.needs_reading.set(true));
     }
 
     /// Takes the volume snapshots that a later rollback returns to.

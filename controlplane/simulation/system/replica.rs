@@ -25,10 +25,13 @@ use super::clock::WallClock;
 use super::disk::{Contents, SimDisk};
 use super::lease::SimLease;
 use super::net::{ClusterNet, host};
+use crate::oracle::rules::list;
 
 pub const XDS_PORT: u16 = 7444;
 pub const PLAINTEXT_PORT: u16 = 7445;
 const ADMIN_PORT: u16 = 7480;
+/// The longest time between two reads of a replica. Reading each second would take a quarter of a history's CPU time.
+const READ_SECONDS: u64 = 5;
 
 /// The HTTP status and the body of an admin response.
 pub type Response = (u16, Value);
@@ -49,6 +52,12 @@ pub struct Shown {
 impl Shown {
     pub fn revision(&self) -> u64 {
         self.policies["revision"].as_u64().unwrap_or(0)
+    }
+
+    pub fn reports_lost_policy(&self) -> bool {
+        list(&self.status["problems"])
+            .iter()
+            .any(|it| it["kind"] == "policy_diverged" || it["kind"] == "policy_data_lost")
     }
 }
 
@@ -76,12 +85,22 @@ pub struct State {
     /// Whether its disk has lost something since it was last ready.
     pub has_lost_data: Cell<bool>,
     pub shown: RefCell<Option<Rc<Shown>>>,
+    /// Set to have `shown` read again within a second. A change of policy has the same effect.
+    pub needs_reading: Cell<bool>,
     pub requests: RefCell<Option<mpsc::UnboundedSender<Request>>>,
 }
 
 impl Replica {
     pub fn host(&self) -> String {
         host(self.net.cluster, self.number)
+    }
+
+    /// Sends an admin request, such as `GET status`, if the replica runs. The slot gets the response.
+    pub fn send(&self, line: &str, body: &str) -> Option<Rc<RefCell<Option<Response>>>> {
+        let response = Rc::new(RefCell::new(None));
+        let request = Request { line: line.to_owned(), body: body.to_owned(), response: response.clone() };
+        self.state.requests.borrow().as_ref()?.send(request).ok()?;
+        Some(response)
     }
 
     fn config(&self) -> Config {
@@ -123,6 +142,7 @@ impl Replica {
         let rng = StdRng::seed_from_u64(self.seed.wrapping_add(self.state.starts.get()));
         let running = portolan_controlplane::start(self.config(), net, disk, rng).await?;
         let (catalog, readiness) = (running.catalog().clone(), running.readiness().clone());
+        let mut policy = running.federation().policy().applied();
         let (sender, mut requests) = mpsc::unbounded_channel::<Request>();
         self.state.requests.replace(Some(sender));
         tokio::task::spawn_local(async move {
@@ -134,9 +154,15 @@ impl Replica {
             readiness.wait().await;
             self.state.ready.set(true);
             self.state.has_lost_data.set(false);
-            let mut second = tokio::time::interval(Duration::from_secs(1));
+            let (mut second, mut age) = (tokio::time::interval(Duration::from_secs(1)), READ_SECONDS);
             loop {
                 second.tick().await;
+                age += 1;
+                if !self.state.needs_reading.take() && !policy.has_changed()? && age < READ_SECONDS {
+                    continue;
+                }
+                policy.mark_unchanged();
+                age = 0;
                 let get = |line| send(line, String::new());
                 let ((_, status), (_, policies)) = tokio::try_join!(get("GET status"), get("GET policies"))?;
                 let repairs = catalog.reconciliation_repairs();
