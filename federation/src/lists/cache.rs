@@ -56,7 +56,7 @@ struct Entry {
     version: String,
     /// Since when no client has wanted it.
     unwanted: Option<Instant>,
-    /// Whether nothing has been received for it since the start.
+    /// Whether no list has been received for it since the start.
     from_disk: bool,
 }
 
@@ -105,21 +105,24 @@ impl Lists {
 
     /// Enables or disables the subscriptions to other clusters.
     pub(crate) fn set_subscribing(&mut self, subscribing: bool, gossip: &GossipStates, now: Instant) {
+        if subscribing && !self.subscribing {
+            self.held.values_mut().for_each(|entry| entry.list.forget_unconfirmed_absence());
+        }
         self.subscribing = subscribing;
         for cluster in self.regions.keys().cloned().collect::<Vec<_>>() {
             self.gossip_changed(&cluster, gossip.get(&cluster), &Selection::all(), now);
         }
     }
 
-    /// The last received state of the selected lists.
+    /// The last received state of the selected lists. One that is not held is absent: a follower may still have it, and it
+    /// is never subscribed again if its port is gone. The follower keeps it until gossip confirms that.
     pub(crate) fn received(&self, lists: &Wanted) -> Vec<ListEvent> {
         let mut received = Vec::new();
         for (port, regions) in lists {
             for (cluster, _) in self.regions.iter().filter(|(_, region)| regions.contains(region)) {
-                received.extend(self.held.get(&(cluster.clone(), port.clone())).map(|entry| {
-                    let list = entry.list.received().map(|list| (list.to_list(), entry.version.clone()));
-                    ListEvent { cluster: cluster.clone(), port: port.clone(), list }
-                }));
+                let entry = self.held.get(&(cluster.clone(), port.clone()));
+                let list = entry.and_then(|entry| Some((entry.list.received()?.to_list(), entry.version.clone())));
+                received.push(ListEvent { cluster: cluster.clone(), port: port.clone(), list });
             }
         }
         received
@@ -134,9 +137,10 @@ impl Lists {
         }
     }
 
-    /// The cluster of each list that was read from disk and has not been received since.
+    /// The cluster of each list that was read from disk, and has been neither received nor removed since.
     pub(crate) fn only_from_disk(&self) -> impl Iterator<Item = &ClusterName> {
-        self.held.iter().filter(|(_, entry)| entry.from_disk).map(|((cluster, _), _)| cluster)
+        let stored = self.held.iter().filter(|(_, entry)| entry.from_disk && !entry.list.is_removed());
+        stored.map(|((cluster, _), _)| cluster)
     }
 
     /// The cluster and epoch of each list.
@@ -203,15 +207,18 @@ impl Lists {
         let wanted = self.is_wanted(&cluster, &port);
         let gossiped = gossiped(gossip, &port);
         let key = (cluster, port);
+        if list.is_none() && !self.held.contains_key(&key) {
+            return;
+        }
         let mut entry = self.held.remove(&key).unwrap_or_else(|| Entry {
             list: HeldList::new(),
             version: String::new(),
             unwanted: (!wanted).then_some(now),
             from_disk: false,
         });
-        entry.from_disk = false;
         match list {
             Some((list, version)) => {
+                entry.from_disk = false;
                 entry.list.receive(list);
                 entry.version = version;
             }
@@ -355,7 +362,7 @@ impl Lists {
 
 fn gossiped(gossip: Option<&GossipState>, port: &ServicePort) -> Gossiped {
     Gossiped {
-        stamp: gossip.and_then(|gossip| gossip.stamp(&port.service)),
+        stamp: gossip.filter(|gossip| has_port(gossip, port)).and_then(|gossip| gossip.stamp(&port.service)),
         complete: gossip.is_some_and(GossipState::complete),
     }
 }

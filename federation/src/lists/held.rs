@@ -22,7 +22,7 @@ pub(crate) const LAST_RESORT: Duration = Duration::from_secs(60);
 /// The gossiped state of a list's service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Gossiped {
-    /// The stamp of its endpoint counts; `None` if there are none.
+    /// The stamp of its endpoint counts; `None` if there are none, or the service lacks the list's port.
     pub(crate) stamp: Option<ServiceStamp>,
     /// Whether the cluster's gossiped state is complete, so that missing counts really do not exist.
     pub(crate) complete: bool,
@@ -95,6 +95,13 @@ impl HeldList {
         self.received = Received::Absent;
     }
 
+    /// Offers the list in use again, unless gossip has confirmed its absence. A new publisher asks the cluster itself.
+    pub(crate) fn forget_unconfirmed_absence(&mut self) {
+        if self.received == Received::Absent && !self.is_removed() {
+            self.received = Received::Nothing;
+        }
+    }
+
     /// The last list received, or the one from disk. `None` if the publisher reported that it does not exist.
     pub(crate) fn received(&self) -> Option<&Kept> {
         match &self.received {
@@ -145,9 +152,14 @@ impl HeldList {
         self.leaving.values().min().copied()
     }
 
-    /// Whether no endpoints are left and the publisher has reported that the list does not exist.
+    /// Whether the publisher has reported that the list does not exist, and at most last-resort endpoints are left.
+    pub(crate) fn is_removed(&self) -> bool {
+        self.received == Received::Absent && self.list.shared.endpoints.is_empty()
+    }
+
+    /// Whether it is removed, and no endpoints are left.
     pub(crate) fn is_gone(&self) -> bool {
-        self.received == Received::Absent && self.list.shared.endpoints.is_empty() && self.leaving.is_empty()
+        self.is_removed() && self.leaving.is_empty()
     }
 
     /// The list in use, without last-resort endpoints.

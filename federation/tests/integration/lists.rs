@@ -63,6 +63,23 @@ async fn what_vanishes_in_bulk_stays_as_a_last_resort() {
 }
 
 #[tokio::test]
+async fn the_list_of_a_port_that_a_service_no_longer_has_is_removed() {
+    let mut ground = Ground::new(&["a", "b"]).await;
+    let a = ground.start("a").await;
+    let mut b = ground.start("b").await;
+    want(&b);
+    let mut published = local(&[("checkout", 4, 4)]);
+    a.local.send_replace(published.clone());
+    b.until("the list", |remote| hosts(remote) == (4, 0)).await;
+    let services = &mut Arc::make_mut(&mut Arc::make_mut(&mut published).services).services;
+    let checkout = Arc::make_mut(services.get_mut(&service("checkout")).unwrap());
+    checkout.ports[0].number = 9090;
+    checkout.endpoints = [(9090, checkout.endpoints[&8080].clone())].into();
+    a.local.send_replace(published);
+    b.until("no ready endpoint at the old port", |remote| hosts(remote) == (0, 4)).await;
+}
+
+#[tokio::test]
 async fn an_unsynced_source_takes_nothing_from_the_others() {
     let mut ground = Ground::new(&["a", "b"]).await;
     let a = ground.start("a").await;
