@@ -8,8 +8,10 @@ use crate::system::envoy::{Forwarding, INBOUND_PORT};
 
 /// A replaced pod serves for this many more seconds, as with a `preStop` hook.
 const GRACE: u64 = 5;
-/// How long a zone still expects its former pods after a scale-down: the manual's 20 s, and the time to notice it.
-const PEAK: u64 = 22;
+/// How long a control plane may take to read a change of its manifests.
+const NOTICE: u64 = 2;
+/// How long a zone still expects its former pods after a scale-down.
+const PEAK: u64 = 20;
 
 #[derive(Debug, Clone)]
 pub struct Pod {
@@ -49,10 +51,10 @@ pub struct World {
     pub skews: BTreeMap<usize, i64>,
     /// The pods that were starting when a new primary Service first listed them.
     pub starting_in_primary: BTreeSet<IpAddr>,
-    /// The starting pods that count as failed: their cluster lost its only record of earlier pods, or had just removed some.
+    /// The starting pods that count as failed: their Service was new or had just shrunk, or their cluster lost its disks.
     pub starting_as_failed: BTreeSet<IpAddr>,
-    /// When each cluster last reduced the pods of each service.
-    scaled_down: BTreeMap<(usize, String), u64>,
+    /// By cluster and service, until when that holds for new pods.
+    failed_until: BTreeMap<(usize, String), u64>,
     /// The clusters that have been without a control plane that kept its disk.
     pub rebuilt: BTreeSet<usize>,
     addresses: u32,
@@ -169,8 +171,10 @@ impl World {
         match event.clone() {
             Event::Scale { service, cluster, pods } => {
                 self.services.insert((cluster, service.clone()));
-                if pods < self.per_zone(&service, cluster) {
-                    self.scaled_down.insert((cluster, service.clone()), self.now);
+                match self.per_zone(&service, cluster) {
+                    0 => self.count_new_pods_as_failed(&service, cluster, NOTICE),
+                    present if pods < present => self.count_new_pods_as_failed(&service, cluster, NOTICE + PEAK),
+                    _ => {}
                 }
                 self.scale(&service, cluster, pods, PodState::Healthy);
             }
@@ -208,6 +212,7 @@ impl World {
                     let starting = self.listed(&service).filter(|(_, pod)| pod.state == PodState::Starting);
                     let starting = Vec::from_iter(starting.map(|(address, _)| *address));
                     self.starting_in_primary.extend(starting);
+                    (0..self.clusters.len()).for_each(|it| self.count_new_pods_as_failed(&service, it, NOTICE));
                 }
                 self.routes.insert(service, route);
             }
@@ -237,6 +242,11 @@ impl World {
         self.starting_as_failed.extend(pods.map(|(address, _)| *address));
     }
 
+    fn count_new_pods_as_failed(&mut self, service: &str, cluster: usize, seconds: u64) {
+        let until = self.failed_until.entry((cluster, service.to_owned())).or_default();
+        *until = (self.now + seconds).max(*until);
+    }
+
     fn per_zone(&self, service: &str, cluster: usize) -> usize {
         self.listed(service).filter(|(_, pod)| pod.locality.cluster == cluster).count() / ZONES.len()
     }
@@ -255,7 +265,7 @@ impl World {
                 let pod = Pod { service: service.to_owned(), locality, state, removed: None };
                 let address = Ipv4Addr::from(0x0a00_0000 + self.addresses).into();
                 self.pods.insert(address, pod);
-                if self.scaled_down.get(&(cluster, service.to_owned())).is_some_and(|at| self.now < at + PEAK) {
+                if self.failed_until.get(&(cluster, service.to_owned())).is_some_and(|until| self.now < *until) {
                     self.starting_as_failed.insert(address);
                 }
             }
