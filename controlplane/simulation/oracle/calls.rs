@@ -158,9 +158,10 @@ impl Caller<'_> {
     }
 
     /// A replica with older policy must not lift a restriction that the client has followed and that is still in force.
-    /// `policies`: the one that it followed, and the newest. A replica that is cut off cannot know better.
+    /// `policies`: the one that it followed, and the newest. A replica that is cut off cannot know better, and
+    /// one that waits for policy serves the names that cannot leave its cluster.
     pub fn check_relapse(&self, policies: [&Shown; 2], report: &mut Report) {
-        if !(0..self.world.clusters.len()).all(|cluster| self.knows(cluster)) {
+        if !self.client.call.name.is_federated() || !(0..self.world.clusters.len()).all(|cluster| self.knows(cluster)) {
             return;
         }
         let rules = policies.map(|shown| Rules::new(self.world, &self.client.call, shown));
