@@ -3,7 +3,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>dev.portolan</groupId>
   <artifactId>portolan-grpc</artifactId>
-  <version>0.1.2</version>
+  <version>0.1.3</version>
   <description>Connects grpc-java to a Portolan control plane with TLS, a token and keepalive</description>
   <licenses><license><name>Apache-2.0</name></license></licenses>
 

@@ -56,7 +56,7 @@ async fn a_healthy_and_an_unhealthy_federation() {
     let healthy = format!(
         "✓ file       topology.yaml: test HASH, 2 clusters
 ! file       topology.yaml:6:12: {sole}
-✓ version    portolan-0 runs 0.1.2, the same version as this program
+✓ version    portolan-0 runs 0.1.3, the same version as this program
 ✓ readiness  portolan-0 is ready
 ✓ source     files:SITE/east-a
 ✓ policy     east-a is the Raft leader, 1 of 1 voters reachable

@@ -9,9 +9,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.2"
+    app.kubernetes.io/version: "0.1.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.2
+    helm.sh/chart: portolan-0.1.3
 spec:
   podSelector:
     matchLabels:
@@ -48,8 +48,8 @@ metadata:
     app.kubernetes.io/instance: portolan
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: portolan-gateway
-    app.kubernetes.io/version: 0.1.2
-    helm.sh/chart: portolan-0.1.2
+    app.kubernetes.io/version: 0.1.3
+    helm.sh/chart: portolan-0.1.3
 spec:
   maxUnavailable: 1
   unhealthyPodEvictionPolicy: AlwaysAllow
@@ -68,9 +68,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.2"
+    app.kubernetes.io/version: "0.1.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.2
+    helm.sh/chart: portolan-0.1.3
 spec:
   maxUnavailable: 1
   # A replica that is not ready can always be evicted.
@@ -90,9 +90,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.2"
+    app.kubernetes.io/version: "0.1.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.2
+    helm.sh/chart: portolan-0.1.3
   annotations:
     example.com/role: portolan
 
@@ -107,9 +107,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.2"
+    app.kubernetes.io/version: "0.1.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.2
+    helm.sh/chart: portolan-0.1.3
     app.kubernetes.io/component: injection
 data:
   server: portolan.portolan.svc:7444
@@ -126,8 +126,8 @@ metadata:
     app.kubernetes.io/instance: portolan
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: portolan-gateway
-    app.kubernetes.io/version: 0.1.2
-    helm.sh/chart: portolan-0.1.2
+    app.kubernetes.io/version: 0.1.3
+    helm.sh/chart: portolan-0.1.3
 data:
   envoy.yaml: |
     node:
@@ -192,8 +192,8 @@ metadata:
     app.kubernetes.io/instance: portolan
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: portolan
-    app.kubernetes.io/version: 0.1.2
-    helm.sh/chart: portolan-0.1.2
+    app.kubernetes.io/version: 0.1.3
+    helm.sh/chart: portolan-0.1.3
   name: drains.portolan.dev
 spec:
   group: portolan.dev
@@ -451,8 +451,8 @@ metadata:
     app.kubernetes.io/instance: portolan
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: portolan
-    app.kubernetes.io/version: 0.1.2
-    helm.sh/chart: portolan-0.1.2
+    app.kubernetes.io/version: 0.1.3
+    helm.sh/chart: portolan-0.1.3
   name: trafficpolicies.portolan.dev
 spec:
   group: portolan.dev
@@ -1032,9 +1032,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.2"
+    app.kubernetes.io/version: "0.1.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.2
+    helm.sh/chart: portolan-0.1.3
 rules:
   # Service discovery.
   - apiGroups: [""]
@@ -1108,9 +1108,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.2"
+    app.kubernetes.io/version: "0.1.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.2
+    helm.sh/chart: portolan-0.1.3
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
@@ -1127,9 +1127,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.2"
+    app.kubernetes.io/version: "0.1.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.2
+    helm.sh/chart: portolan-0.1.3
     rbac.authorization.k8s.io/aggregate-to-view: "true"
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
@@ -1147,9 +1147,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.2"
+    app.kubernetes.io/version: "0.1.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.2
+    helm.sh/chart: portolan-0.1.3
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: portolan-portolan}
 subjects:
   - {kind: ServiceAccount, name: portolan, namespace: portolan}
@@ -1165,9 +1165,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.2"
+    app.kubernetes.io/version: "0.1.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.2
+    helm.sh/chart: portolan-0.1.3
 rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
@@ -1197,9 +1197,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.2"
+    app.kubernetes.io/version: "0.1.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.2
+    helm.sh/chart: portolan-0.1.3
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: portolan}
 subjects:
   - {kind: ServiceAccount, name: portolan, namespace: portolan}
@@ -1216,8 +1216,8 @@ metadata:
     app.kubernetes.io/instance: portolan
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: portolan-gateway
-    app.kubernetes.io/version: 0.1.2
-    helm.sh/chart: portolan-0.1.2
+    app.kubernetes.io/version: 0.1.3
+    helm.sh/chart: portolan-0.1.3
   annotations:
     example.com/internal: "true"
 spec:
@@ -1243,8 +1243,8 @@ metadata:
     app.kubernetes.io/instance: portolan
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: portolan-gateway
-    app.kubernetes.io/version: 0.1.2
-    helm.sh/chart: portolan-0.1.2
+    app.kubernetes.io/version: 0.1.3
+    helm.sh/chart: portolan-0.1.3
 spec:
   trafficDistribution: PreferSameZone
   selector:
@@ -1264,9 +1264,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.2"
+    app.kubernetes.io/version: "0.1.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.2
+    helm.sh/chart: portolan-0.1.3
   annotations:
     example.com/internal: "true"
 spec:
@@ -1295,9 +1295,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.2"
+    app.kubernetes.io/version: "0.1.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.2
+    helm.sh/chart: portolan-0.1.3
   annotations:
     example.com/name: portolan.usw2.example.com
 spec:
@@ -1328,9 +1328,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.2"
+    app.kubernetes.io/version: "0.1.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.2
+    helm.sh/chart: portolan-0.1.3
     app.kubernetes.io/component: nodes
 spec:
   clusterIP: None
@@ -1355,8 +1355,8 @@ metadata:
     app.kubernetes.io/instance: portolan
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: portolan-gateway
-    app.kubernetes.io/version: 0.1.2
-    helm.sh/chart: portolan-0.1.2
+    app.kubernetes.io/version: 0.1.3
+    helm.sh/chart: portolan-0.1.3
 spec:
   replicas: 3
   # Clients and load balancers must have a new Pod before an old one stops.
@@ -1468,9 +1468,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.2"
+    app.kubernetes.io/version: "0.1.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.2
+    helm.sh/chart: portolan-0.1.3
 spec:
   replicas: 3
   serviceName: portolan-nodes
@@ -1630,9 +1630,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.2"
+    app.kubernetes.io/version: "0.1.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.2
+    helm.sh/chart: portolan-0.1.3
 spec:
   secretName: portolan-tls
   duration: 2160h
@@ -1666,8 +1666,8 @@ metadata:
     app.kubernetes.io/instance: portolan
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: portolan-gateway
-    app.kubernetes.io/version: 0.1.2
-    helm.sh/chart: portolan-0.1.2
+    app.kubernetes.io/version: 0.1.3
+    helm.sh/chart: portolan-0.1.3
 spec:
   secretName: portolan-gateway
   duration: 2160h
@@ -1691,9 +1691,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.2"
+    app.kubernetes.io/version: "0.1.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.2
+    helm.sh/chart: portolan-0.1.3
     release: prometheus
 spec:
   selector:

@@ -8,9 +8,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.2"
+    app.kubernetes.io/version: "0.1.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.2
+    helm.sh/chart: portolan-0.1.3
 spec:
   maxUnavailable: 1
   # A replica that is not ready can always be evicted.
@@ -30,9 +30,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.2"
+    app.kubernetes.io/version: "0.1.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.2
+    helm.sh/chart: portolan-0.1.3
 
 ---
 # Source: portolan/templates/topology.yaml
@@ -44,9 +44,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.2"
+    app.kubernetes.io/version: "0.1.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.2
+    helm.sh/chart: portolan-0.1.3
 data:
   topology.yaml: |
     # Three clusters in three regions. The same file goes into every cluster:
@@ -92,8 +92,8 @@ metadata:
     app.kubernetes.io/instance: portolan
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: portolan
-    app.kubernetes.io/version: 0.1.2
-    helm.sh/chart: portolan-0.1.2
+    app.kubernetes.io/version: 0.1.3
+    helm.sh/chart: portolan-0.1.3
   name: drains.portolan.dev
 spec:
   group: portolan.dev
@@ -351,8 +351,8 @@ metadata:
     app.kubernetes.io/instance: portolan
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: portolan
-    app.kubernetes.io/version: 0.1.2
-    helm.sh/chart: portolan-0.1.2
+    app.kubernetes.io/version: 0.1.3
+    helm.sh/chart: portolan-0.1.3
   name: trafficpolicies.portolan.dev
 spec:
   group: portolan.dev
@@ -932,9 +932,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.2"
+    app.kubernetes.io/version: "0.1.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.2
+    helm.sh/chart: portolan-0.1.3
 rules:
   # Service discovery.
   - apiGroups: [""]
@@ -985,9 +985,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.2"
+    app.kubernetes.io/version: "0.1.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.2
+    helm.sh/chart: portolan-0.1.3
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
@@ -1004,9 +1004,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.2"
+    app.kubernetes.io/version: "0.1.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.2
+    helm.sh/chart: portolan-0.1.3
     rbac.authorization.k8s.io/aggregate-to-view: "true"
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
@@ -1024,9 +1024,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.2"
+    app.kubernetes.io/version: "0.1.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.2
+    helm.sh/chart: portolan-0.1.3
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: portolan-portolan}
 subjects:
   - {kind: ServiceAccount, name: portolan, namespace: portolan}
@@ -1042,9 +1042,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.2"
+    app.kubernetes.io/version: "0.1.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.2
+    helm.sh/chart: portolan-0.1.3
 rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
@@ -1074,9 +1074,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.2"
+    app.kubernetes.io/version: "0.1.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.2
+    helm.sh/chart: portolan-0.1.3
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: portolan}
 subjects:
   - {kind: ServiceAccount, name: portolan, namespace: portolan}
@@ -1092,9 +1092,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.2"
+    app.kubernetes.io/version: "0.1.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.2
+    helm.sh/chart: portolan-0.1.3
 spec:
   type: ClusterIP
   trafficDistribution: PreferSameZone
@@ -1117,9 +1117,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.2"
+    app.kubernetes.io/version: "0.1.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.2
+    helm.sh/chart: portolan-0.1.3
 spec:
   type: LoadBalancer
   selector:
@@ -1142,9 +1142,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.2"
+    app.kubernetes.io/version: "0.1.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.2
+    helm.sh/chart: portolan-0.1.3
     app.kubernetes.io/component: nodes
 spec:
   clusterIP: None
@@ -1166,9 +1166,9 @@ metadata:
   labels:
     app.kubernetes.io/name: portolan
     app.kubernetes.io/instance: portolan
-    app.kubernetes.io/version: "0.1.2"
+    app.kubernetes.io/version: "0.1.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: portolan-0.1.2
+    helm.sh/chart: portolan-0.1.3
 spec:
   replicas: 2
   serviceName: portolan-nodes
@@ -1199,7 +1199,7 @@ spec:
         seccompProfile: {"type":"RuntimeDefault"}
       containers:
         - name: portolan
-          image: portolan:0.1.2
+          image: portolan:0.1.3
           imagePullPolicy: IfNotPresent
           args:
             - serve

@@ -188,7 +188,7 @@ fn a_control_plane_as_a_process() {
         ask(&["status", "-o", "yaml"]).contains("\ncluster: east-a\n")
             || ask(&["status", "-o", "yaml"]).starts_with("cluster: east-a")
     );
-    assert!(ask(&["version"]).contains("control plane  0.1.2 (east-a/portolan-0)\n"));
+    assert!(ask(&["version"]).contains("control plane  0.1.3 (east-a/portolan-0)\n"));
     // A second process must not start on the same data directory.
     fails(at, &serve(&[]), 1, "another process uses this data directory");
 
@@ -256,6 +256,6 @@ fn what_needs_no_control_plane() {
         assert!(at.join(path).is_file(), "{path}");
     }
     assert!(String::from_utf8(portolan(at, &["completion", "bash"]).stdout).unwrap().contains("complete -F _portolan"));
-    assert_eq!(portolan(at, &["version", "--client"]).stdout, b"portolan       0.1.2\n");
+    assert_eq!(portolan(at, &["version", "--client"]).stdout, b"portolan       0.1.3\n");
     assert_eq!(portolan(at, &["--help"]).status.code(), Some(0));
 }
