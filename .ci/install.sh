@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Checks each documented way to install Portolan, from outside the checkout.
 #
-#   .ci/install.sh [crates] [archive] [git]      (default: all)
+#   .ci/install.sh [crates] [archive] [clone] [git]      (default: all)
 #
 # The `git` check installs the last commit; uncommitted changes are not part of it.
 set -euo pipefail
@@ -66,9 +66,9 @@ run_installed() {
 }
 
 check_crates() {
-  cargo package --locked --workspace --allow-dirty "${shared[@]}"
+  cargo package --locked --workspace --exclude portolan-dev-features --allow-dirty "${shared[@]}"
   local crate file
-  for crate in "$scratch"/target/package/portolan-{topology,client,federation,core,kube,xds,server,cli,controlplane,chaos}-*.crate; do
+  for crate in "$scratch"/target/package/portolan-{topology,client,federation,core,kube,xds,server,cli,controlplane,workload,chaos}-*.crate; do
     for file in LICENSE README.md; do
       tar -tzf "$crate" "$(basename "$crate" .crate)/$file" >/dev/null || fail "$crate has no $file"
     done
@@ -92,6 +92,12 @@ check_archive() {
   done
   du --apparent-size -h "$archive" bin/*
   run_installed "$PWD/bin" "$PWD/examples"
+}
+
+# The README's command. After the archive, it has nothing to compile.
+check_clone() {
+  scripts/install.sh --root "$scratch/from-clone"
+  run_installed "$scratch/from-clone/bin" "$root/examples"
 }
 
 # Installs both programs from a git URL, then calls through a separate project that depends on the client by git URL.
@@ -125,15 +131,16 @@ TOML
 }
 
 checks=("$@")
-[ "${#checks[@]}" -gt 0 ] || checks=(crates archive git)
+[ "${#checks[@]}" -gt 0 ] || checks=(crates archive clone git)
 for check in "${checks[@]}"; do
   echo "--- install: $check"
   cd "$root"
   case $check in
     crates) check_crates ;;
     archive) check_archive ;;
+    clone) check_clone ;;
     git) check_git ;;
-    *) fail "unknown check '$check'; expected crates, archive or git" ;;
+    *) fail "unknown check '$check'; expected crates, archive, clone or git" ;;
   esac
   stop_servers
 done

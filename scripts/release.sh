@@ -15,8 +15,8 @@ mkdir -p "${1:-$root/target/dist}"
 out=$(cd "${1:-$root/target/dist}" && pwd)
 cd "$root"
 
-# The release profile strips the binaries.
-cargo build --locked --release --bin portolan --bin portolan-chaos
+# The release profile strips the binaries. Without --package, they would get the features that tests need.
+cargo build --locked --release --package portolan-controlplane --package portolan-chaos
 built=$(cargo metadata --locked --no-deps --format-version 1 | sed 's/.*"target_directory":"\([^"]*\)".*/\1/')/release
 version=$("$built/portolan" --version | cut -d' ' -f2)
 name="portolan-$version-$(rustc --print host-tuple)"

@@ -55,7 +55,7 @@ while [ $# -gt 0 ]; do
 done
 END
 ldd "$PROGRAMS/portolan" | grep -Eo '/\S+/(ld-linux[^/ ]*|lib(c|m|gcc_s))\.so\S*' | xargs cp --parents --dereference -t runtime
-mapfile -t bases < <(awk '$1 == "FROM" && !seen[$2]++ { print $2 }' "$root/Dockerfile")
+mapfile -t bases < <(awk '$1 == "FROM" && $2 ~ /:/ && !seen[$2]++ { print $2 }' "$root/Dockerfile")
 from_directory "${bases[0]}" builder scratch
 from_directory "${bases[1]}" runtime scratch
 

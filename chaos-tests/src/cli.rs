@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
+use portolan_workload::backend::Limits;
 
 use crate::clients::piped;
 use crate::program::fail;
@@ -43,7 +44,7 @@ enum Command {
         #[command(flatten)]
         options: backend::Options,
         #[command(flatten)]
-        limits: backend::Limits,
+        limits: Limits,
     },
     /// Run one client of a scenario.
     #[command(hide = true)]

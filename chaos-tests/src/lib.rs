@@ -12,17 +12,14 @@
 
 pub mod backend;
 mod batch;
-mod caller;
 pub mod cli;
 mod clients;
 mod compat;
-mod echo;
 #[cfg(test)]
 mod fixtures;
 mod lifeline;
 mod logs;
 pub mod measure;
-mod method;
 mod namespace;
 mod poll;
 mod program;

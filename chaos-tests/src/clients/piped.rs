@@ -12,15 +12,14 @@ use std::time::Duration;
 
 use anyhow::Context;
 use parking_lot::Mutex;
+use portolan_workload::caller::Caller;
+use portolan_workload::echo::echo_client::EchoClient;
+use portolan_workload::echo::{CallReply, CallRequest};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufReader, Lines};
 use tokio::sync::{mpsc, oneshot};
 use tonic::transport::Endpoint;
 use tonic::{Request, Status};
-
-use crate::caller::Caller;
-use crate::echo::echo_client::EchoClient;
-use crate::echo::{CallReply, CallRequest};
 
 /// How long after a call's deadline the process may take to report it.
 pub(crate) const GRACE: Duration = Duration::from_secs(1);
@@ -146,7 +145,9 @@ pub(crate) async fn serve(options: Options) -> anyhow::Result<()> {
         tokio::spawn(async move {
             print(&match route.call(timeout).await {
                 Ok(CallReply { backend, callee }) => Answer { id, backend, callee, error: None },
-                Err(status) => Answer { id, error: Some(crate::caller::describe(&status)), ..Answer::default() },
+                Err(status) => {
+                    Answer { id, error: Some(portolan_workload::caller::describe(&status)), ..Answer::default() }
+                }
             });
         });
     }

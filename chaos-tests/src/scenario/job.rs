@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use portolan_topology::diagnostic::Report;
 use portolan_topology::document::Spanned;
+use portolan_workload::method::Method;
 
 use super::check::{at_least_one, optional, percentage, positive, time};
 use super::document as doc;
-use crate::method::Method;
 
 /// A caller that makes a batch of calls, once or repeatedly.
 #[derive(Debug, Clone, Copy, PartialEq)]

@@ -16,12 +16,12 @@ use portolan_federation::{GossipMessage, SimulatedMember};
 use portolan_topology::names::{ClusterName, ServiceId};
 use portolan_topology::service::{Endpoint, Health, LocalService, LocalServices, Port};
 use portolan_topology::topology::Topology;
+use portolan_workload::backend::exponential;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
 use rand::{RngExt, SeedableRng};
 
 use super::Arguments;
-use crate::backend::exponential;
 
 /// The one-way latency of a message, typical of links within and between continents.
 const LATENCY: RangeInclusive<Duration> = Duration::from_millis(5)..=Duration::from_millis(75);

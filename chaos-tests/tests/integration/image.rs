@@ -25,23 +25,43 @@ fn the_image_is_made_of_what_this_workspace_builds() {
     let packages = metadata["packages"].as_array().unwrap();
 
     let compiler = packages[0]["rust_version"].as_str().unwrap();
-    let bases: Vec<&str> = lines.iter().filter(|line| line.first() == Some(&"FROM")).map(|line| line[1]).collect();
+    let stages = lines.iter().filter(|line| line.first() == Some(&"FROM"));
+    let bases: Vec<&str> = stages.map(|line| line[1]).filter(|base| base.contains(':')).collect();
     assert_eq!(bases[0], format!("rust:{compiler}-slim-{}", RELEASE.0));
     assert!(bases.len() > 1 && bases[1..].iter().all(|base| base.contains(RELEASE.1)), "{bases:?}");
 
-    let run = lines.iter().find(|line| line.contains(&"cargo")).unwrap();
-    let mut built = Vec::new();
-    for (kind, folder) in [("bin", ""), ("example", "examples/")] {
-        for name in after(run, &format!("--{kind}")) {
-            let is_it = |target: &Value| target["name"] == name && target["kind"] == serde_json::json!([kind]);
-            let there = packages.iter().any(|package| package["targets"].as_array().unwrap().iter().any(is_it));
-            assert!(there, "the workspace has no {kind} `{name}`");
-            assert!(run.contains(&format!("target/release/{folder}{name}").as_str()), "`{name}` is not kept");
-            built.push(format!("/out/{name}"));
+    let (mut stage, mut built, mut copied) = ("", Vec::new(), Vec::new());
+    for line in &lines {
+        match line[..] {
+            ["FROM", .., name] => stage = name,
+            ["COPY", from, ref paths @ .., _] if from.starts_with("--from=") => {
+                copied.extend(paths.iter().map(|path| format!("{from} {path}")));
+            }
+            ["RUN", ..] => {
+                let [name] = after(line, "--package")[..] else { panic!("{stage} does not build one package") };
+                let package = packages.iter().find(|package| package["name"] == name).unwrap();
+                let (bins, examples) = (after(line, "--bin"), after(line, "--example"));
+                assert!(bins.is_empty() || examples.is_empty(), "{bins:?} would get the examples' features");
+                for (kind, folder, names) in [("bin", "", bins), ("example", "examples/", examples)] {
+                    for name in names {
+                        let is_it =
+                            |target: &Value| target["name"] == name && target["kind"] == serde_json::json!([kind]);
+                        assert!(
+                            package["targets"].as_array().unwrap().iter().any(is_it),
+                            "there is no {kind} `{name}`"
+                        );
+                        assert!(
+                            line.contains(&format!("target/release/{folder}{name}").as_str()),
+                            "`{name}` is not kept"
+                        );
+                        built.push(format!("--from={stage} /out/{name}"));
+                    }
+                }
+            }
+            _ => {}
         }
     }
-    let copied = lines.iter().filter(|line| line.contains(&"--from=build")).flat_map(|line| &line[2..line.len() - 1]);
-    let mut copied: Vec<String> = copied.map(|path| (*path).to_owned()).collect();
+    assert_eq!(built.len(), 3);
     copied.sort();
     built.sort();
     assert_eq!(copied, built);

@@ -301,3 +301,11 @@ fn several_scenarios_share_an_index_and_one_that_cannot_be_staged_fails() {
     assert!(read("index.html").contains("href=\"sick/report.html\"") && read("sick/report.html").contains("PASS"));
     assert!(read("junit.xml").contains("<testsuite name=\"cut\" tests=\"1\" failures=\"0\" errors=\"1\""));
 }
+
+#[cfg(feature = "suites")]
+#[test]
+fn released_commands_keep_their_flags_defaults_and_values() {
+    let interface = include_str!("../../../controlplane/tests/released/0.1.2/interface.json");
+    let mut interface: serde_json::Value = serde_json::from_str(interface).unwrap();
+    crate::commands::assert_kept(PROGRAM, serde_json::from_value(interface["chaosCommands"].take()).unwrap());
+}

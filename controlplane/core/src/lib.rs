@@ -3,7 +3,6 @@
 //! This crate is internal, and any release may change it. Depend on `portolan-controlplane` instead.
 
 pub mod catalog;
-#[cfg(any(test, feature = "fixtures"))]
 #[doc(hidden)]
 #[allow(clippy::unwrap_used, reason = "test fixtures, where a panic fails the test")]
 pub mod fixtures;

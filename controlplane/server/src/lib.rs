@@ -11,7 +11,6 @@ pub mod drill;
 pub mod events;
 #[doc(hidden)]
 pub mod feedback;
-#[cfg(any(test, feature = "fixtures"))]
 #[doc(hidden)]
 #[allow(clippy::unwrap_used, reason = "test fixtures, where a panic fails the test")]
 pub mod fixtures;

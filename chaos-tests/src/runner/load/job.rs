@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use portolan_workload::caller::Caller;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
-use crate::caller::Caller;
 use crate::scenario::Job;
 
 /// Calls until it is dropped, which also cancels the calls in progress. A call may take `timeout` beyond its own latency.

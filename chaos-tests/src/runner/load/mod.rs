@@ -14,15 +14,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::try_join_all;
+use portolan_workload::caller::{Caller, Sent, describe};
+use portolan_workload::echo::CallReply;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use self::pace::Pace;
-use crate::caller::{Caller, Sent, describe};
 use crate::clients::piped::{GRACE, Piped};
-use crate::echo::CallReply;
 use crate::measure::{BackendId, Call, ClientId};
 use crate::poll::Poller;
 use crate::runner::{ClientSite, RunPaths, Site, place};

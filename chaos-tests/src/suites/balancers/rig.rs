@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::Context;
 use futures::future::try_join_all;
 use portolan_topology::topology::Topology;
+use portolan_workload::backend::exponential;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde::Serialize;
@@ -17,7 +18,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 use super::{SIZES, Speeds, Strategy};
-use crate::backend::{LISTENING, exponential};
+use crate::backend::LISTENING;
 use crate::clients::piped::Piped;
 use crate::measure::percentile;
 use crate::runner::addresses::Addresses;

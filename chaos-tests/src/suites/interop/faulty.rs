@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use anyhow::Context;
 use parking_lot::Mutex;
+use portolan_workload::echo::echo_server::{Echo, EchoServer};
+use portolan_workload::echo::{CallReply, CallRequest};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status};
 
-use crate::echo::echo_server::{Echo, EchoServer};
-use crate::echo::{CallReply, CallRequest};
 use crate::sockets;
 
 /// The backend name in normal replies, and in slow replies.

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use portolan_controlplane::admin::model::Loads;
+use portolan_workload::backend::load_report::IN_FLIGHT;
 
 use super::subject::{Kind, Lack, Subject};
 use super::tally::Counts;
-use crate::backend::load_report::IN_FLIGHT;
 
 /// The tolerance of the reported rate, in percent.
 const RATE_WITHIN: f64 = 15.0;

@@ -6,6 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::Context;
+use portolan_workload::caller::Caller;
+use portolan_workload::echo::CallRequest;
+use portolan_workload::echo::echo_client::EchoClient;
 use serde::Deserialize;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{ChildStdout, Command};
@@ -20,11 +23,8 @@ use super::federation::Federation;
 use super::outcome::{Check, Outcome};
 use super::subject::{Kind, Subject};
 use super::tally::{Counts, Tally};
-use crate::caller::Caller;
 use crate::clients::envoy;
 use crate::clients::program::{self, Role};
-use crate::echo::CallRequest;
-use crate::echo::echo_client::EchoClient;
 use crate::runner::portolan::Portolan;
 use crate::runner::process::{Launch, Process};
 

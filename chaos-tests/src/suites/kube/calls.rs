@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use parking_lot::Mutex;
+use portolan_workload::caller::Caller;
 use serde::Deserialize;
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
@@ -20,7 +21,6 @@ use tokio_util::task::TaskTracker;
 
 use super::suite::eventually;
 use super::tools::{self, Tools};
-use crate::caller::Caller;
 
 const DEADLINE: Duration = Duration::from_secs(5);
 /// The timeout for the first successful call.
@@ -134,7 +134,7 @@ impl RustCalls {
 }
 
 impl Seen {
-    fn count(&mut self, sent: Instant, answer: Result<crate::echo::CallReply, tonic::Status>) {
+    fn count(&mut self, sent: Instant, answer: Result<portolan_workload::echo::CallReply, tonic::Status>) {
         self.tally.calls += 1;
         match answer {
             Ok(reply) => {

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use anyhow::Context;
 use http::{HeaderMap, Uri};
+use portolan_workload::echo::CallRequest;
+use portolan_workload::echo::echo_client::EchoClient;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
@@ -12,8 +14,6 @@ use tonic::transport::Channel;
 
 use super::objects::{route_with, web_server};
 use super::{Gateway, LOOK_EVERY};
-use crate::echo::CallRequest;
-use crate::echo::echo_client::EchoClient;
 use crate::poll::Poller;
 use crate::sockets;
 use crate::suites::interop::cases::WITHIN;

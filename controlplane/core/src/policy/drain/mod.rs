@@ -1,7 +1,6 @@
 //! Drains: starting and ending them by scope, their progress, and the services that they would leave without endpoints.
 
 pub mod drill;
-#[cfg(any(test, feature = "fixtures"))]
 #[allow(clippy::unwrap_used, reason = "test fixtures, where a panic fails the test")]
 pub mod fixtures;
 pub mod local;

@@ -4,7 +4,6 @@
 //! the cluster's signing keys. The kubelet cannot renew a token during an outage, so expiry is judged by the time of the last
 //! contact.
 
-#[cfg(any(test, feature = "fixtures"))]
 #[allow(clippy::unwrap_used, reason = "test fixtures, where a panic fails the test")]
 pub mod fixtures;
 mod jwt;

@@ -9,7 +9,7 @@ use tonic::metadata::{BinaryMetadataValue, MetadataMap};
 
 const TRAILER: &str = "endpoint-load-metrics-bin";
 /// The named metric in every report: the number of calls in flight at the backend, including this one.
-pub(crate) const IN_FLIGHT: &str = "in_flight";
+pub const IN_FLIGHT: &str = "in_flight";
 
 /// A report of `in_flight` calls in flight.
 pub(super) fn report(in_flight: usize) -> OrcaReport {

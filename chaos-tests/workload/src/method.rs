@@ -9,7 +9,7 @@ pub(crate) const METHOD: &str = "x-chaos-method";
 
 /// A kind of call with its own errors and latency.
 #[derive(Debug, Clone, Copy, Default, PartialEq, serde::Serialize, serde::Deserialize)]
-pub(crate) struct Method {
+pub struct Method {
     /// Whether faults that affect only writes apply to it.
     pub writes: bool,
     /// The fraction of its calls that end with `NOT_FOUND`.

@@ -46,10 +46,10 @@ impl Queue {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixtures::ms;
 
     #[tokio::test]
     async fn calls_wait_their_turn_and_overload_is_rejected() {
+        let ms = Duration::from_millis;
         let (mut queue, zero) = (Queue::new(10.0, 2), Instant::now());
         let waits: Vec<_> = (0..4).map(|_| queue.admit(zero).map(|start| start - zero)).collect();
         assert_eq!(waits, [Some(ms(0)), Some(ms(100)), Some(ms(200)), None]);

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use portolan_client::channel::{CallObserver, Channel};
 use portolan_client::xds::bootstrap::{Bootstrap, Origin};
@@ -19,13 +20,13 @@ use crate::method::{METHOD, Method};
 
 /// Calls one service.
 #[derive(Debug, Clone)]
-pub(crate) struct Caller {
+pub struct Caller {
     client: EchoClient<Channel>,
 }
 
 /// One attempt of a call.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Sent {
+pub struct Sent {
     /// The backend's address.
     pub address: SocketAddr,
     /// When the attempt was sent.
@@ -33,13 +34,13 @@ pub(crate) struct Sent {
 }
 
 /// Formats a failed call's status for the run's output.
-pub(crate) fn describe(status: &Status) -> String {
+pub fn describe(status: &Status) -> String {
     format!("{:?}: {}", status.code(), status.message())
 }
 
 impl Caller {
     /// Creates a caller for an xDS target from a bootstrap file. Needs a tokio runtime.
-    pub(crate) fn connect(target: &str, bootstrap: &Path) -> anyhow::Result<Self> {
+    pub fn connect(target: &str, bootstrap: &Path) -> anyhow::Result<Self> {
         let text = std::fs::read_to_string(bootstrap).with_context(|| bootstrap.display().to_string())?;
         let bootstrap = Bootstrap::parse(&text, Origin::File(bootstrap.to_owned()))?;
         let channel = Channel::builder(target).bootstrap(bootstrap).build()?;
@@ -47,24 +48,24 @@ impl Caller {
     }
 
     /// Like [`Caller::connect`], with the bootstrap that the environment provides.
-    pub(crate) fn from_environment(target: &str) -> anyhow::Result<Self> {
+    pub fn from_environment(target: &str) -> anyhow::Result<Self> {
         Ok(Self { client: EchoClient::new(Channel::builder(target).build()?) })
     }
 
     /// One call.
-    pub(crate) async fn call(&self, timeout: Duration) -> Result<CallReply, Status> {
+    pub async fn call(&self, timeout: Duration) -> Result<CallReply, Status> {
         self.send(Request::new(CallRequest {}), timeout).await
     }
 
     /// One call of a job.
-    pub(crate) async fn call_method(&self, method: Method, timeout: Duration) -> anyhow::Result<CallReply> {
+    pub async fn call_method(&self, method: Method, timeout: Duration) -> anyhow::Result<CallReply> {
         let mut request = Request::new(CallRequest {});
         request.metadata_mut().insert(METHOD, serde_json::to_string(&method)?.parse()?);
         Ok(self.send(request, timeout).await?)
     }
 
     /// Makes one call, and also returns all of its attempts.
-    pub(crate) async fn call_observed(&self, timeout: Duration) -> (Result<CallReply, Status>, Vec<Sent>) {
+    pub async fn call_observed(&self, timeout: Duration) -> (Result<CallReply, Status>, Vec<Sent>) {
         let attempts = Arc::new(Mutex::new(Vec::with_capacity(1)));
         let seen = Arc::clone(&attempts);
         let mut request = Request::new(CallRequest {});
@@ -76,9 +77,14 @@ impl Caller {
         (result, attempts)
     }
 
-    async fn send(&self, mut request: Request<CallRequest>, timeout: Duration) -> Result<CallReply, Status> {
+    fn send(
+        &self,
+        mut request: Request<CallRequest>,
+        timeout: Duration,
+    ) -> BoxFuture<'static, Result<CallReply, Status>> {
         request.set_timeout(timeout);
         // Generated clients need `&mut self`. A clone shares the connections.
-        self.client.clone().call(request).await.map(tonic::Response::into_inner)
+        let mut client = self.client.clone();
+        Box::pin(async move { client.call(request).await.map(tonic::Response::into_inner) })
     }
 }

@@ -1,0 +1,9 @@
+//! The gRPC service that scenarios call, and its client. An internal crate of `portolan-chaos`, without a stable interface.
+//!
+//! Every call of a scenario passes through this crate, so it is optimized, and the much larger runner is not. An `async fn`
+//! is compiled in the crate that awaits it, so the functions here that make or serve calls return boxed futures.
+
+pub mod backend;
+pub mod caller;
+pub mod echo;
+pub mod method;
