@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Records the compatibility fixtures from a released `portolan` binary. See README.md."""
+"""Records the compatibility fixtures from a release's programs. See README.md."""
 
 import contextlib
 import json
@@ -20,6 +20,7 @@ from typing import Any
 VERSION, BINARY = sys.argv[1], str(Path(sys.argv[2]).resolve())
 OUTPUT = Path(__file__).resolve().parent / VERSION
 IS_FIRST_RELEASE = VERSION == "0.1.0"
+HAS_NETWORK_GATEWAY = VERSION not in ("0.1.0", "0.1.1")
 ENV = {"USER": "operator"}
 DRAIN = '{"scope": {"zone": "e2"}, "reason": "maintenance", "over": "1s"}'
 LOCAL_DRAIN = '{"scope": {"region": "west"}, "services": ["s1.shop"], "percent": 50, "reason": "incident"}'
@@ -38,6 +39,17 @@ apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute
 metadata: {name: missing, namespace: shop}
 spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: missing, port: 80}]}]}
+"""
+
+ROUTE = """
+apiVersion: gateway.networking.k8s.io/v1
+kind: HTTPRoute
+metadata: {name: b, namespace: shop}
+spec:
+  parentRefs: [{group: "", kind: Service, name: b}]
+  rules:
+  - matches: [{path: {type: RegularExpression, value: "/next.*"}}]
+    backendRefs: [{name: next, port: 8080}]
 """
 
 
@@ -89,9 +101,9 @@ if not IS_FIRST_RELEASE:
 REQUESTS += [("GET", path, "") for path in ["/livez", "/readyz", "/metrics"]]
 
 
-def commands(path: list[str]) -> Iterator[dict[str, Any]]:
+def commands(program: Path, path: list[str]) -> Iterator[dict[str, Any]]:
     """A command and its subcommands, as `--help` lists them."""
-    text = subprocess.check_output(["portolan", *path, "--help"], executable=BINARY, env=ENV, text=True)
+    text = subprocess.check_output([program.name, *path, "--help"], executable=program, env=ENV, text=True)
     listed = re.search(r"^Commands:\n(.*?)\n\n", text, re.MULTILINE | re.DOTALL)
     flags = {}
     for block in re.split(r"\n(?= {2,6}--?[a-zA-Z])", text)[1:]:
@@ -106,7 +118,7 @@ def commands(path: list[str]) -> Iterator[dict[str, Any]]:
     yield {"path": path, "usage": usage[1], "flags": flags}
     for command in re.findall(r"^  ([\w-]+)", listed[1], re.MULTILINE) if listed else []:
         if command != "help":
-            yield from commands([*path, command])
+            yield from commands(program, [*path, command])
 
 
 def keys(value: Any, path: str = "") -> set[str]:
@@ -323,17 +335,83 @@ spec:
     metrics = [re.sub(r'\b(version|topology)="[^"]*"', r"\1=", series) for series in metrics]
     metrics = [re.sub(r'"west-a",state="(suspect|stale|isolated)"', '"west-a",state=', series) for series in metrics]
     metrics += [line for line in answers[-1][1].splitlines() if line.startswith("# TYPE")]
-    interface = {"commands": list(commands([])), "routes": routes, "metrics": sorted(metrics)}
+    interface = {"commands": list(commands(Path(BINARY), [])), "routes": routes, "metrics": sorted(metrics)}
+    if HAS_NETWORK_GATEWAY:
+        interface["chaosCommands"] = list(commands(Path(BINARY).with_name("portolan-chaos"), []))
     OUTPUT.mkdir(exist_ok=True)
     (OUTPUT / "interface.json").write_text(json.dumps(interface, indent=1) + "\n")
+    pack(work, "data.tar.gz", ["voter", "learner", "replica"])
 
+
+def pack(work: Path, file: str, directories: list[str]) -> None:
+    """Archives the data directories, what they were written with, and the recorded answers."""
     def anonymous(entry: tarfile.TarInfo) -> tarfile.TarInfo:
         return entry.replace(uid=0, gid=0, uname="", gname="", mtime=0, deep=False)
 
-    with tarfile.open(OUTPUT / "data.tar.gz", "w:gz") as archive:
+    with tarfile.open(OUTPUT / file, "w:gz") as archive:
         answered = [path.name for path in work.glob("*.json")]
-        for name in ["voter", "learner", "replica", "topology.yaml", "east-a", "west-a", *answered]:
+        for name in [*directories, "topology.yaml", "east-a", "west-a", *answered]:
             archive.add(work / name, name, filter=anonymous)
+
+
+@contextlib.contextmanager
+def network_gateway(work: Path, cluster: str, zone: str, host: str, server: str) -> Iterator[None]:
+    """A running Envoy of the cluster's network gateway."""
+    flags = {
+        "topology": "topology.yaml", "zone": zone, "network-gateway": host, "server": server, "admin-listen": f"{host}:9901",
+        "tls-cert": f"certs/{cluster}.gateway.pem", "tls-key": f"certs/{cluster}.gateway-key.pem", "tls-ca": "certs/ca.pem",
+        "sds-file": f"certs/{cluster}.sds.json",
+    }
+    arguments = [BINARY, "bootstrap", "envoy", *[f"--{flag}={value}" for flag, value in flags.items()]]
+    bootstrap = subprocess.check_output(arguments, cwd=work, env=ENV, text=True)
+    envoy = ["envoy", "--config-yaml", bootstrap, "--disable-hot-restart", "--concurrency", "1", "--log-level", "error"]
+    with subprocess.Popen(envoy, cwd=work) as process:
+        try:
+            yield
+        finally:
+            process.terminate()
+
+
+def record_gateways(work: Path, backend: int) -> None:
+    """The state of a network gateway that is in use, and a route that is served in place of a rejected edit."""
+    east, west = free_port(), free_port()
+    (work / "topology.yaml").write_text(f"""apiVersion: portolan.dev/v1alpha1
+kind: Topology
+metadata: {{name: test}}
+spec:
+  regions:
+  - name: east
+    zones: [e1]
+    clusters: [{{name: east-a, network: east, gateways: ['127.0.0.4:15443'], controlPlane: {{address: '127.0.0.1:{east}', voter: true}}}}]
+  - name: west
+    zones: [w1]
+    clusters: [{{name: west-a, network: west, gateways: ['127.0.0.5:15443'], controlPlane: {{address: '127.0.0.1:{west}'}}}}]
+""")
+    certificates = [BINARY, "certs", "dev", "certs", "--topology=topology.yaml", "--network-gateways"]
+    subprocess.run(certificates, cwd=work, env=ENV, check=True)
+    for name in ["a", "b", "next"]:
+        manifest(work / "east-a", backend, {"127.0.0.1": "e1"}, name)
+    manifest(work / "west-a", backend, {"127.0.0.3": "w1"})
+    (work / "east-a/route.yaml").write_text(ROUTE)
+
+    def is_in_use() -> bool:
+        path = work / "voter/records/network-gateway"
+        envoys = json.loads(path.read_text())["envoys"].values() if path.exists() else []
+        return any(envoy["acked"]["outbound"] and {"up": True} in envoy["paths"].values() for envoy in envoys)
+
+    with (
+        serve(work, "west-a", "learner", west) as learner,
+        serve(work, "east-a", "voter", east) as voter,
+        network_gateway(work, "west-a", "w1", "127.0.0.5", learner["xds"]),
+        network_gateway(work, "east-a", "e1", "127.0.0.4", voter["xds"]),
+        subscribe(voter["xdsPlaintext"]),
+    ):
+        until(is_in_use)
+        (work / "east-a/route.yaml").write_text(ROUTE.replace("/next.*", "/next("))
+        time.sleep(2)
+        for name, path in [("endpoints", "endpoints/a.shop"), ("route", "explain/b.shop?from=e1")]:
+            (work / f"{name}.json").write_text(call(voter["admin"], "GET", f"/api/v1/{path}")[1])
+        pack(work, "gateways.tar.gz", ["voter"])
 
 
 def main() -> None:
@@ -344,6 +422,8 @@ def main() -> None:
         for host in ["127.0.0.1", "127.0.0.2", "127.0.0.3"]:
             stack.enter_context(socket.create_server((host, backend)))
         record(work, backend, api_server)
+        if HAS_NETWORK_GATEWAY:
+            record_gateways(Path(stack.enter_context(tempfile.TemporaryDirectory())), backend)
 
 
 if __name__ == "__main__":

@@ -1,5 +1,6 @@
 //! Data directories written by each release open without data loss.
 
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,8 +14,8 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::fixture::{Fixture, RELEASES};
-use crate::common::wait::until_json;
-use crate::common::{AdsClient, call, get_json, spoil};
+use crate::common::wait::{until, until_json};
+use crate::common::{AdsClient, LIMIT, call, get_json, spoil};
 
 /// Every object with only its stored status. The other status fields depend on the reporting control plane.
 fn stored(mut policies: Value) -> Value {
@@ -80,7 +81,8 @@ async fn local_and_remote_endpoints_are_served_from_the_disk() {
         // 0.1.0 advertises neither a version nor features. 0.1.1 advertises itself as 0.1.0, with features.
         let (released, own) = (&status["fleet"]["west-a"], &status["fleet"]["east-a"]);
         let features = recorded["fleet"]["west-a"].get("features").cloned().unwrap_or(json!([]));
-        assert_eq!((&released["versions"], &released["features"]), (&json!(["0.1.0"]), &features));
+        let version = if release == "0.1.1" { "0.1.0" } else { release };
+        assert_eq!((&released["versions"], &released["features"]), (&json!([version]), &features));
         assert_eq!(own["features"].as_array().unwrap().len(), portolan_federation::fleet::FEATURES.len());
         running.stop().await;
     }
@@ -125,37 +127,97 @@ async fn plans_are_read_and_written_back() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn journals_path_health_overrides_and_events_are_kept() {
-    let fixture = Fixture::unpack("0.1.1");
-    let (running, _client) = fixture.as_recorded().await;
-    // The last change of west-a's services is only in its journal.
-    assert_eq!(get_json(&running, "/api/v1/services").await, fixture.json("services.json"));
+    for release in &RELEASES[1..] {
+        let fixture = Fixture::unpack(release);
+        let (running, _client) = fixture.as_recorded().await;
+        // The last change of west-a's services is only in its journal.
+        assert_eq!(get_json(&running, "/api/v1/services").await, fixture.json("services.json"));
 
-    let without = |mut list: Value, field: &str| {
-        list.as_array_mut().unwrap().iter_mut().for_each(|item| drop(item.as_object_mut().unwrap().remove(field)));
-        list
-    };
-    let paths = without(fixture.json("status.json")["paths"].take(), "forMs");
-    assert_eq!(paths[0]["state"], "degraded");
-    until_json(&running, "/api/v1/status", "paths are loaded", |it| it["paths"][0].is_object()).await;
-    assert_eq!(without(get_json(&running, "/api/v1/status").await["paths"].take(), "forMs"), paths);
+        let without = |mut list: Value, field: &str| {
+            list.as_array_mut().unwrap().iter_mut().for_each(|item| drop(item.as_object_mut().unwrap().remove(field)));
+            list
+        };
+        let paths = without(fixture.json("status.json")["paths"].take(), "forMs");
+        assert_eq!(paths[0]["state"], "degraded");
+        until_json(&running, "/api/v1/status", "paths are loaded", |it| it["paths"][0].is_object()).await;
+        assert_eq!(without(get_json(&running, "/api/v1/status").await["paths"].take(), "forMs"), paths);
 
-    let overrides = |mut answer: Value| without(answer["overrides"].take(), "expiresInSeconds");
-    assert_eq!(overrides(get_json(&running, "/api/v1/overrides").await), overrides(fixture.json("overrides.json")));
+        let overrides = |mut answer: Value| without(answer["overrides"].take(), "expiresInSeconds");
+        assert_eq!(overrides(get_json(&running, "/api/v1/overrides").await), overrides(fixture.json("overrides.json")));
 
-    // The recorded answer ends with the events of the recording's own restart.
-    let (recorded, events) = (fixture.json("events.json"), get_json(&running, "/api/v1/events?limit=10000").await);
-    let (recorded, events) = (recorded["events"].as_array().unwrap(), events["events"].as_array().unwrap());
-    let stored = recorded.iter().rposition(|event| event["kind"] == "start").unwrap();
-    assert!(stored > 1_000 && events[..stored] == recorded[..stored], "the events differ");
-    running.stop().await;
+        // The recorded answer ends with the events of the recording's own restart.
+        let (recorded, events) = (fixture.json("events.json"), get_json(&running, "/api/v1/events?limit=10000").await);
+        let (recorded, events) = (recorded["events"].as_array().unwrap(), events["events"].as_array().unwrap());
+        let stored = recorded.iter().rposition(|event| event["kind"] == "start").unwrap();
+        assert!(stored > 1_000 && events[..stored] == recorded[..stored], "the events differ");
+        running.stop().await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_is_restored_whole() {
-    let (backup, other) = (Fixture::unpack("0.1.1").json("backup.json"), Fixture::unpack("0.1.0"));
-    let (running, _client) = other.as_recorded().await;
-    let restored = call(&running, "POST", "/api/v1/restore", &backup.to_string()).await;
-    assert_eq!(restored.status(), 200, "{}", restored.body());
-    assert!(get_json(&running, "/api/v1/backup").await["policy"] == backup["policy"], "the policy differs");
-    running.stop().await;
+    for release in &RELEASES[1..] {
+        let (backup, other) = (Fixture::unpack(release).json("backup.json"), Fixture::unpack("0.1.0"));
+        let (running, _client) = other.as_recorded().await;
+        let restored = call(&running, "POST", "/api/v1/restore", &backup.to_string()).await;
+        assert_eq!(restored.status(), 200, "{}", restored.body());
+        assert!(get_json(&running, "/api/v1/backup").await["policy"] == backup["policy"], "the policy differs");
+        running.stop().await;
+    }
+}
+
+/// A checksum that is no longer understood would let damage pass as a record of an earlier release.
+#[test]
+fn checksums_still_reveal_damage() {
+    for release in &RELEASES[2..] {
+        let fixture = Fixture::unpack(release);
+        let disk = DirDisk::open(fixture.path("replica"), "east-a/portolan-1").unwrap();
+        let records = disk.list("").unwrap();
+        assert!(records.iter().any(|record| record == "policy-copy"), "{records:?}");
+        for record in records {
+            assert!(disk.read(&record).unwrap().is_some(), "{record}");
+            let path = fixture.path("replica/records").join(&record);
+            let mut bytes = std::fs::read(&path).unwrap();
+            let first = bytes.iter().position(|byte| !byte.is_ascii_whitespace()).unwrap();
+            bytes[first] ^= 1;
+            std::fs::write(path, bytes).unwrap();
+            assert_eq!(disk.read(&record).unwrap_err().kind(), ErrorKind::InvalidData, "{record}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_watermark_still_reveals_a_lost_store() {
+    for release in &RELEASES[2..] {
+        let fixture = Fixture::unpack(release);
+        std::fs::write(fixture.path("voter/store/db"), "").unwrap();
+        let Err(error) = fixture.try_start("voter").await else { panic!("the voter started without its policy") };
+        let error = format!("{error:?}");
+        assert!(error.contains("it is empty, but has been written before"), "{error}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn gateway_ports_and_accepted_routes_are_kept() {
+    for release in &RELEASES[2..] {
+        let fixture = Fixture::unpack_archive(release, "gateways.tar.gz");
+        let record = "voter/records/network-gateway";
+        let mut expected = fixture.json(record);
+        let running = fixture.start("voter").await;
+        // The manifest has a rejected edit, so only the stored version can be served.
+        let rule = &fixture.json("route.json")["rules"][0];
+        let is_served = |it: &Value| {
+            let backend = |rule: &Value| rule["backends"][0]["plan"]["service"].clone();
+            it["rules"][0]["matches"] == rule["matches"] && backend(&it["rules"][0]) == backend(rule)
+        };
+        until_json(&running, "/api/v1/explain/b.shop?from=e1", "the route is served", is_served).await;
+
+        // Nobody is connected now, and probes of the Envoy fail. So the record is written anew, from what was read.
+        let envoy = &mut expected["envoys"]["127.0.0.4"];
+        (envoy["acked"]["connected"], envoy["health"]["up"]) = (json!(false), json!(false));
+        envoy["paths"]["west-a"]["up"] = json!(false);
+        expected["wanted"] = json!([]);
+        until(LIMIT, "the gateway's state is written back", async || fixture.json(record) == expected).await;
+        running.stop().await;
+    }
 }

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use portolan_controlplane::Running;
 use portolan_controlplane::config::{Config, PlaintextPort, SourceFrom, TopologyFrom, XdsPort};
 use portolan_controlplane::publishing::PublisherFrom;
+use portolan_controlplane::{Running, StartError};
 use portolan_federation::disk::DirDisk;
 use portolan_federation::net::{BoxStream, Listener, Net, TokioNet};
 use portolan_federation::tls::Credentials;
@@ -21,11 +21,12 @@ use serde::Deserialize;
 use serde_json::Value;
 use tokio::sync::watch;
 
+use super::commands::Command;
 use crate::common::wait::{until, until_json};
 use crate::common::{AdsClient, LIMIT, get};
 
 /// The folders of `tests/released/`.
-pub(crate) const RELEASES: [&str; 2] = ["0.1.0", "0.1.1"];
+pub(crate) const RELEASES: [&str; 3] = ["0.1.0", "0.1.1", "0.1.2"];
 
 /// The interface of a release.
 #[derive(Deserialize)]
@@ -33,14 +34,6 @@ pub(crate) struct Interface {
     pub(crate) commands: Vec<Command>,
     pub(crate) routes: Vec<Route>,
     pub(crate) metrics: Vec<String>,
-}
-
-#[derive(Deserialize)]
-pub(crate) struct Command {
-    pub(crate) path: Vec<String>,
-    pub(crate) usage: String,
-    /// Each flag with its variable, default and values, as `--help` writes them.
-    pub(crate) flags: std::collections::BTreeMap<String, Vec<String>>,
 }
 
 #[derive(Deserialize)]
@@ -64,7 +57,7 @@ pub(crate) fn repository(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)
 }
 
-/// The unpacked `data.tar.gz`.
+/// An unpacked archive of data directories.
 pub(crate) struct Fixture {
     folder: tempfile::TempDir,
     pub(crate) topology: Arc<Topology>,
@@ -72,8 +65,12 @@ pub(crate) struct Fixture {
 
 impl Fixture {
     pub(crate) fn unpack(release: &str) -> Self {
+        Self::unpack_archive(release, "data.tar.gz")
+    }
+
+    pub(crate) fn unpack_archive(release: &str, archive: &str) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let archive = flate2::read::GzDecoder::new(io::Cursor::new(recorded(release, "data.tar.gz")));
+        let archive = flate2::read::GzDecoder::new(io::Cursor::new(recorded(release, archive)));
         tar::Archive::new(archive).unpack(&folder).unwrap();
         // Overrides expire by the wall clock.
         let overrides = folder.path().join("voter/records/overrides");
@@ -98,6 +95,10 @@ impl Fixture {
 
     /// Starts from the data directory `voter`, `learner` or `replica`. No peer is reachable, so all state comes from the disk.
     pub(crate) async fn start(&self, data: &str) -> Running {
+        self.try_start(data).await.unwrap()
+    }
+
+    pub(crate) async fn try_start(&self, data: &str) -> Result<Running, StartError> {
         let owner = std::fs::read_to_string(self.path(data).join("owner")).unwrap();
         let (cluster, node) = owner.split_once('/').unwrap();
         let files = certs::files_of(&self.path("certs"), &cluster.parse().unwrap());
@@ -124,7 +125,7 @@ impl Fixture {
         let backend = &self.json("endpoints.json")["localities"][0]["endpoints"][0]["address"];
         let net = Isolated { backend_port: backend.as_str().unwrap().parse::<SocketAddr>().unwrap().port() };
         let disk = Arc::new(DirDisk::open(self.path(data), &owner).unwrap());
-        portolan_controlplane::start(config, Arc::new(net), disk, StdRng::seed_from_u64(7)).await.unwrap()
+        portolan_controlplane::start(config, Arc::new(net), disk, StdRng::seed_from_u64(7)).await
     }
 
     /// The voter in the state in which the responses were recorded: leader, with one client, and without `west-a`.

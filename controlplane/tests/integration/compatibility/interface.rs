@@ -1,37 +1,17 @@
 //! Every command, flag, route, JSON key, metric and chart value of each release still exists.
 
-use std::process::Command;
-
 use portolan_controlplane::admin::model::{Extended, Extension, Status};
 use regex::Regex;
 use serde_json::Value;
 
 use super::fixture::{Fixture, RELEASES, interface, keys, recorded, repository};
-use crate::common::{PROGRAM, call};
+use crate::common::wait::poll;
+use crate::common::{LIMIT, PROGRAM, call};
 
 #[test]
 fn commands_keep_their_flags_variables_defaults_and_values() {
-    let next_flag = Regex::new(r"\n {2,6}(--?[a-zA-Z])").unwrap();
-    for command in RELEASES.into_iter().flat_map(|release| interface(release).commands) {
-        let mut portolan = Command::new(PROGRAM);
-        let output = portolan.args(&command.path).arg("--help").env_clear().output().unwrap();
-        assert!(output.status.success(), "{:?} is gone", command.path);
-        let help = String::from_utf8(output.stdout).unwrap();
-        let usage = help.lines().find_map(|line| line.strip_prefix("Usage: ")).unwrap();
-        assert_eq!(usage.replace(" [OPTIONS]", ""), command.usage.replace(" [OPTIONS]", ""), "required arguments");
-        let marked = next_flag.replace_all(&help, "\0$1");
-        let blocks: Vec<_> =
-            marked.split('\0').map(|block| Vec::from_iter(block.split_whitespace()).join(" ") + " ").collect();
-        for (flag, properties) in command.flags {
-            let block = blocks.iter().find(|block| block.starts_with(&format!("{flag} ")));
-            let block = block.unwrap_or_else(|| panic!("{:?} lost {flag}", command.path));
-            let values = block.split_once("ossible values:").map_or("", |(_, values)| values);
-            for property in properties {
-                let kept =
-                    if property.starts_with('[') { block.contains(&property) } else { values.contains(&property) };
-                assert!(kept, "{:?} {flag} lost {property}: {block}", command.path);
-            }
-        }
+    for release in RELEASES {
+        super::commands::assert_kept(PROGRAM, interface(release).commands);
     }
 }
 
@@ -55,8 +35,10 @@ async fn routes_keep_their_status_codes_and_keys() {
 fn the_status_of_a_released_server_is_readable() {
     let status: Extended<Status> = serde_json::from_value(Fixture::unpack("0.1.0").json("status.json")).unwrap();
     assert_eq!((status.base.policy.revision, status.extension), (1_024, Extension::default()));
-    let status: Extended<Status> = serde_json::from_value(Fixture::unpack("0.1.1").json("status.json")).unwrap();
-    assert_eq!((status.base.policy.revision, status.extension.paths.len()), (1_025, 1));
+    for release in &RELEASES[1..] {
+        let status: Extended<Status> = serde_json::from_value(Fixture::unpack(release).json("status.json")).unwrap();
+        assert_eq!((status.base.policy.revision, status.extension.paths.len()), (1_025, 1));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -66,10 +48,17 @@ async fn metrics_keep_their_names_types_and_labels() {
     for release in RELEASES {
         let fixture = Fixture::unpack(release);
         let (running, _client) = fixture.as_recorded().await;
-        let metrics = call(&running, "GET", "/metrics", "").await.into_body();
-        for series in interface(release).metrics {
-            let pattern = format!("(?m)^{}( |$)", any_value.replace_all(&regex::escape(&series), r#"="[^"]*"$1"#));
-            assert!(Regex::new(&pattern).unwrap().is_match(&metrics), "{series} is gone:\n{metrics}");
+        let pattern = |series: &str| {
+            let labeled = any_value.replace_all(&regex::escape(series), r#"="[^"]*"$1"#).into_owned();
+            Regex::new(&format!("(?m)^{labeled}( |$)")).unwrap()
+        };
+        let series = Vec::from_iter(interface(release).metrics.iter().map(|series| pattern(series)));
+        let gone = |metrics: &String| Vec::from_iter(series.iter().filter(|series| !series.is_match(metrics)));
+        // The signal for autoscalers is computed after the first scrape.
+        let scrape = async || call(&running, "GET", "/metrics", "").await.into_body();
+        if let Err(metrics) = poll(LIMIT, scrape, |metrics| gone(metrics).is_empty()).await {
+            let metrics = metrics.unwrap_or_default();
+            panic!("{:?} are gone:\n{metrics}", gone(&metrics));
         }
         running.stop().await;
     }
