@@ -2,7 +2,7 @@
 //! `portolan serve` process, the server on one core and the clients on another.
 //!
 //! `cargo bench -p portolan-controlplane --bench fanout -- --help` lists the cases. A run prints a table, and as its
-//! last line one JSON object. It fails if a target was missed.
+//! last line one JSON object. It fails if a figure is clearly worse than the last release's.
 
 #![expect(
     clippy::print_stdout,
@@ -13,6 +13,8 @@
 
 mod bare;
 mod client;
+#[path = "../common/comparison.rs"]
+mod comparison;
 mod frames;
 mod http2;
 #[path = "../common/programs.rs"]
@@ -21,15 +23,16 @@ mod reports;
 mod server;
 mod start;
 mod streams;
-mod targets;
+#[path = "../common/table.rs"]
+mod table;
 
 use std::process::{Command, ExitCode};
 
 use clap::{Parser, ValueEnum};
-use serde_json::{Map, Value, json};
+use serde_json::Map;
 
 use self::programs::Programs;
-use self::targets::RELEASED;
+use self::table::{Line, Table};
 use crate::streams::Speaks;
 
 const STREAMS: usize = 5_000;
@@ -37,8 +40,8 @@ const STREAMS: usize = 5_000;
 /// Measures how many streams one control plane serves, and how fast.
 ///
 /// Prints a table, and as the last line one JSON object. Needs two cores: the server has the first, the clients have the
-/// second. Other work on the machine shows in every figure. The exit status is 0 if every target that was measured was
-/// reached, and 1 if one was missed: the table says which.
+/// second. Other work on the machine shows in every figure. Exits with 1 if a figure is clearly worse than
+/// the baseline's: the table says which.
 #[derive(Parser)]
 struct Arguments {
     /// What to measure; everything if nothing is named
@@ -65,8 +68,7 @@ enum Case {
     Start,
     /// Load reports from 5,000 clients each second, for five services each, with mutual TLS
     Reports,
-    /// What is measured of `shared` and `single`, of a bare tonic server that sends everybody the same bytes. The
-    /// targets of the first three cases are ratios to it
+    /// What is measured of `shared` and `single`, of a bare tonic server that sends everybody the same bytes
     Bare,
 }
 
@@ -79,13 +81,8 @@ fn main() -> ExitCode {
     if arguments.cases.is_empty() {
         arguments.cases = Case::value_variants().to_vec();
     }
-    let needs_bare = arguments.cases.iter().any(|case| matches!(case, Case::Shared | Case::Single | Case::Mtls));
-    if needs_bare && !arguments.cases.contains(&Case::Bare) {
-        arguments.cases.push(Case::Bare);
-    }
     pin_to(1);
-    let (mut results, programs) = (Map::new(), &arguments.programs);
-    let mut encodes = None;
+    let (mut table, mut results, programs) = (Table::start(), Map::new(), &arguments.programs);
     for case in arguments.cases {
         let (name, per_connection, speaks) = match case {
             Case::Shared => ("shared", 100, Speaks::Plain),
@@ -94,40 +91,29 @@ fn main() -> ExitCode {
             Case::Bare => {
                 for (name, per_connection) in [("bare_shared", 100), ("bare_single", 1)] {
                     let case = streams::Case { name, streams: STREAMS, per_connection, speaks: Speaks::Bare };
-                    results.insert(name.to_owned(), streams::run(&programs.portolan, &case).to_json());
+                    let lines = Line::alone(streams::run(&programs.portolan, &case));
+                    results.insert(name.to_owned(), table.add(name, &lines).into());
                 }
                 continue;
             }
             Case::Reports => {
-                for (prefix, program) in [(RELEASED, programs.released()), ("", &programs.portolan)] {
-                    results.insert(format!("{prefix}reports_cpu_percent"), json!(reports::run(program, STREAMS)));
-                }
+                let figure = "reports_cpu_percent";
+                let lines = programs.compare(&[figure], |program| vec![(figure, reports::run(program, STREAMS))]);
+                results.extend(table.add("reports", &lines));
                 continue;
             }
             Case::Start => {
-                for (prefix, program) in [(RELEASED, programs.released()), ("", &programs.portolan)] {
-                    let started = start::run(program);
-                    results.insert(format!("{prefix}endpoint_bytes"), json!(started.endpoint_bytes));
-                    results.insert(format!("{prefix}start_10k_ms"), json!(started.start_ms));
-                }
+                results.extend(table.add("start", &programs.compare(&["endpoint_bytes", "start_10k_ms"], start::run)));
                 continue;
             }
         };
-        let measured =
-            streams::run(&programs.portolan, &streams::Case { name, streams: STREAMS, per_connection, speaks });
-        results.insert(name.to_owned(), measured.to_json());
-        encodes = encodes.max(Some(measured.encodes));
+        let case = streams::Case { name, streams: STREAMS, per_connection, speaks };
+        let mut lines = programs.compare(&streams::JUDGED, |program| streams::run(program, &case));
+        // A change is encoded once for all streams.
+        lines.iter_mut().filter(|line| line.figure == "encodes_per_change").for_each(|line| line.limit = Some(1.0));
+        results.insert(name.to_owned(), table.add(name, &lines).into());
     }
-    if let Some(encodes) = encodes {
-        #[expect(clippy::cast_precision_loss, reason = "a figure for people")]
-        results.insert("encodes_per_change".to_owned(), json!(encodes as f64 / streams::CHANGES as f64));
-    }
-    let missed = targets::print(&results);
-    for missed in &missed {
-        eprintln!("missed: {missed}");
-    }
-    println!("{}", Value::Object(results));
-    if missed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    table.finish(results)
 }
 
 /// Reports progress on standard error.

@@ -8,20 +8,16 @@ use tokio::time::Instant;
 
 use crate::progress;
 use crate::server::Workdir;
+use crate::table::Figures;
 
 const SERVICES: usize = 1_000;
 const PER_SERVICE: usize = 10;
 /// How long the server idles before its memory is read.
 const SETTLE: Duration = Duration::from_secs(5);
 
-pub(crate) struct Started {
-    pub(crate) start_ms: u64,
-    /// Anonymous memory beyond that of the same control plane without a service. No client subscribes, so no resource
-    /// is encoded.
-    pub(crate) endpoint_bytes: u64,
-}
-
-pub(crate) fn run(program: &Path) -> Started {
+/// `endpoint_bytes` is anonymous memory beyond that of the same control plane without a service. No client subscribes, so
+/// no resource is encoded.
+pub(crate) fn run(program: &Path) -> Figures {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         progress("start: without a service, and with 1,000");
@@ -32,11 +28,8 @@ pub(crate) fn run(program: &Path) -> Started {
             std::fs::write(full.manifests().join(format!("s{service}.yaml")), manifest(service)).unwrap();
         }
         let (took, memory) = start(&full).await;
-        let endpoints = (SERVICES * PER_SERVICE) as u64;
-        Started {
-            start_ms: u64::try_from(took.as_millis()).unwrap(),
-            endpoint_bytes: memory.saturating_sub(nothing) / endpoints,
-        }
+        let endpoint_bytes = memory.saturating_sub(nothing) as f64 / (SERVICES * PER_SERVICE) as f64;
+        vec![("endpoint_bytes", endpoint_bytes), ("start_10k_ms", 1000.0 * took.as_secs_f64())]
     })
 }
 

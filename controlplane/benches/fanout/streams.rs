@@ -5,17 +5,17 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use serde_json::{Value, json};
 use tokio::task::{LocalSet, spawn_local};
 use tokio::time::{Instant, sleep};
 
 use crate::client::{Dial, Seen, marker};
 use crate::progress;
 use crate::server::{Server, Workdir, clients_cpu, start_bare};
+use crate::table::Figures;
 
 pub(crate) const ENDPOINTS: usize = 100;
 /// The number of single changes. The reported figures are medians over them.
-pub(crate) const CHANGES: usize = 21;
+const CHANGES: usize = 21;
 const ROLLING: usize = 500;
 const ROLLING_INTERVAL: Duration = Duration::from_millis(20);
 /// How long the server idles before its memory is read.
@@ -41,36 +41,15 @@ pub(crate) enum Speaks {
     Bare,
 }
 
-pub(crate) struct Measured {
-    streams: usize,
-    storm_ms: f64,
-    storm_cpu_us_per_stream: f64,
-    change_first_ms: f64,
-    change_p50_ms: f64,
-    change_last_ms: f64,
-    change_cpu_us_per_stream: f64,
-    rolling_staleness_p99_ms: f64,
-    idle_stream_bytes: u64,
-    /// How many resources the server encoded for the single changes.
-    pub(crate) encodes: u64,
-}
-
-impl Measured {
-    pub(crate) fn to_json(&self) -> Value {
-        let round = |figure: f64| (figure * 100.0).round() / 100.0;
-        json!({
-            "streams": self.streams,
-            "storm_ms": round(self.storm_ms),
-            "storm_cpu_us_per_stream": round(self.storm_cpu_us_per_stream),
-            "change_first_ms": round(self.change_first_ms),
-            "change_p50_ms": round(self.change_p50_ms),
-            "change_last_ms": round(self.change_last_ms),
-            "change_cpu_us_per_stream": round(self.change_cpu_us_per_stream),
-            "rolling_staleness_p99_ms": round(self.rolling_staleness_p99_ms),
-            "idle_stream_bytes": self.idle_stream_bytes,
-        })
-    }
-}
+/// The figures that must not be worse than the baseline's.
+pub(crate) const JUDGED: [&str; 6] = [
+    "storm_ms",
+    "storm_cpu_us_per_stream",
+    "change_last_ms",
+    "change_cpu_us_per_stream",
+    "rolling_staleness_p99_ms",
+    "idle_stream_bytes",
+];
 
 /// The service's manifest. Its last endpoint encodes the change number.
 fn manifest(change: usize) -> String {
@@ -102,7 +81,7 @@ fn publish(folder: &Path, change: usize) {
     std::fs::rename(file.with_extension("new"), file).unwrap();
 }
 
-pub(crate) fn run(program: &Path, case: &Case) -> Measured {
+pub(crate) fn run(program: &Path, case: &Case) -> Figures {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let measured = LocalSet::new().block_on(&runtime, measure(program, case));
     // Dropping the clients' tasks closes their connections, whatever their state.
@@ -111,7 +90,7 @@ pub(crate) fn run(program: &Path, case: &Case) -> Measured {
 }
 
 #[expect(clippy::cast_precision_loss, reason = "figures for people")]
-async fn measure(program: &Path, case: &Case) -> Measured {
+async fn measure(program: &Path, case: &Case) -> Figures {
     let workdir = Workdir::new(program);
     publish(&workdir.manifests(), 0);
     let mut server = if case.speaks == Speaks::Bare { start_bare() } else { workdir.start() };
@@ -171,18 +150,18 @@ async fn measure(program: &Path, case: &Case) -> Measured {
 
     let per_stream = |cpu: Duration| cpu.as_secs_f64() * 1e6 / case.streams as f64;
     let ms = |duration: Duration| duration.as_secs_f64() * 1_000.0;
-    Measured {
-        streams: case.streams,
-        storm_ms: ms(storm),
-        storm_cpu_us_per_stream: per_stream(storm_cpu),
-        change_first_ms: ms(median(singles.iter().map(|single| single.0))),
-        change_p50_ms: ms(median(singles.iter().map(|single| single.1))),
-        change_last_ms: ms(median(singles.iter().map(|single| single.2))),
-        change_cpu_us_per_stream: per_stream(median(singles.iter().map(|single| single.3))),
-        rolling_staleness_p99_ms: ms(staleness[staleness.len() * 99 / 100]),
-        idle_stream_bytes: idle / case.streams as u64,
-        encodes,
-    }
+    vec![
+        ("streams", case.streams as f64),
+        ("storm_ms", ms(storm)),
+        ("storm_cpu_us_per_stream", per_stream(storm_cpu)),
+        ("change_first_ms", ms(median(singles.iter().map(|single| single.0)))),
+        ("change_p50_ms", ms(median(singles.iter().map(|single| single.1)))),
+        ("change_last_ms", ms(median(singles.iter().map(|single| single.2)))),
+        ("change_cpu_us_per_stream", per_stream(median(singles.iter().map(|single| single.3)))),
+        ("rolling_staleness_p99_ms", ms(staleness[staleness.len() * 99 / 100])),
+        ("idle_stream_bytes", idle as f64 / case.streams as f64),
+        ("encodes_per_change", encodes as f64 / CHANGES as f64),
+    ]
 }
 
 /// The clients' CPU milliseconds beyond `since`. If this equals the elapsed time, the clients are the bottleneck.

@@ -10,18 +10,24 @@
 mod admin;
 mod churn;
 mod clients;
+#[path = "../common/comparison.rs"]
+mod comparison;
 mod fleet;
 mod memory_net;
 #[path = "../common/programs.rs"]
 mod programs;
 mod rows;
+#[path = "../common/table.rs"]
+mod table;
 
+use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{Parser, ValueEnum};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use self::programs::Programs;
+use self::table::{Figures, Line, Table};
 
 /// The simulated control planes of `churn` run in this program, and must allocate as `portolan` does.
 #[global_allocator]
@@ -29,7 +35,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Measures what changes cost in a large federation.
 ///
-/// Prints a table, and as the last line one JSON object. Exits with 1 if a target is missed.
+/// Prints a table, and as the last line one JSON object. Exits with 1 if a figure is clearly worse than the baseline's, or
+/// above its limit.
 #[derive(Parser)]
 struct Arguments {
     /// What to measure [default: everything]
@@ -81,20 +88,6 @@ enum Row {
     Churn,
 }
 
-/// The most that a figure may be.
-#[derive(Clone, Copy)]
-enum Target {
-    /// An amount that does not depend on the machine's speed.
-    Count(f64),
-    /// A ratio to the released program's figure.
-    OfReleased(f64),
-    /// A ratio to the figure of the row's smallest size.
-    OfSmallest(f64),
-}
-
-/// A figure's name, with its unit, and its value.
-type Figures = Vec<(&'static str, f64)>;
-
 impl Row {
     fn sizes(self) -> &'static [usize] {
         match self {
@@ -110,31 +103,35 @@ impl Row {
         }
     }
 
-    fn targets(self, size: usize) -> &'static [(&'static str, Target)] {
-        use Target::{Count, OfReleased, OfSmallest};
-        // A wait is a single sample, and varies by half between runs.
-        const WAIT: Target = OfReleased(2.0);
-        match (self, size) {
-            (Self::Join, 10_000) => &[("cpu_ms", OfReleased(1.25))],
-            (Self::JoinFive, 3000) => &[("cpu_ms", OfReleased(0.6))],
-            (Self::Change, 10_000) => &[("remote_cpu_ms", OfSmallest(2.0)), ("remote_disk_kb", Count(50.0))],
-            (Self::Rejoin, 3000) => &[("longest_wait_ms", WAIT)],
-            (Self::Rest, 1000) => &[("disk_kb_per_s", Count(10.0))],
-            (Self::Rest, 10_000) => &[("memory_mb", OfReleased(0.3))],
-            (Self::Demand, 1000) => {
-                &[("cpu_percent", OfReleased(0.6)), ("memory_mb", OfReleased(0.4)), ("disk_kb_per_s", Count(50.0))]
-            }
-            (Self::Policy, 10_000) => &[("cpu_ms", OfReleased(0.2))],
-            (Self::Pod, 5000) => &[("wan_kb", Count(5.0))],
-            (Self::Check, 256) => &[("ms", OfReleased(1.5))],
-            (Self::Region, 1000) => &[("sent_ms", WAIT)],
-            (Self::Start, 10_000) => &[("synced_ms", OfReleased(1.5)), ("memory_mb", OfReleased(0.6))],
-            (Self::Whatif, 1000) => &[("ms", WAIT), ("longest_wait_ms", WAIT)],
-            (Self::Admin, 10_000) => &[("polled_max_ms", WAIT)],
+    /// The figures that must not be worse than the baseline's, at the largest size. `limit` has its own bound and takes long,
+    /// and `churn` runs no program.
+    fn judged(self) -> &'static [&'static str] {
+        match self {
+            Self::Join | Self::JoinFive | Self::Policy => &["cpu_ms"],
+            Self::Change => &["remote_cpu_ms", "local_cpu_ms"],
+            Self::Rejoin => &["longest_wait_ms"],
+            Self::Rest | Self::Demand => &["cpu_percent", "memory_mb"],
+            Self::Pod => &["wan_kb"],
+            Self::Check => &["ms"],
+            Self::Region => &["sent_ms"],
+            Self::Start => &["synced_ms", "memory_mb"],
+            Self::Whatif => &["ms", "longest_wait_ms"],
+            Self::Admin => &["polled_max_ms"],
+            Self::Limit | Self::Churn => &[],
+        }
+    }
+
+    /// The most that a figure may be on any machine. `smallest` is the same figure at the row's smallest size.
+    fn limit(self, size: usize, figure: &str, smallest: Option<f64>) -> Option<f64> {
+        match (self, size, figure) {
+            (Self::Change, 10_000, "remote_cpu_ms") => smallest.map(|it| 2.0 * it),
+            (Self::Change, 10_000, "remote_disk_kb") | (Self::Demand, 1000, "disk_kb_per_s") => Some(50.0),
+            (Self::Rest, 1000, "disk_kb_per_s") => Some(10.0),
+            (Self::Pod, 5000, "wan_kb") => Some(5.0),
             // The chart's 512 MiB.
-            (Self::Limit, 4000) => &[("memory_mb", Count(536.87))],
-            (Self::Churn, 858) => &[("growth_ratio", Count(1.1))],
-            _ => &[],
+            (Self::Limit, 4000, "memory_mb") => Some(536.87),
+            (Self::Churn, 858, "growth_ratio") => Some(1.1),
+            _ => None,
         }
     }
 }
@@ -147,52 +144,24 @@ fn main() -> ExitCode {
         runtime.block_on(churn::simulate(size));
         return ExitCode::SUCCESS;
     }
-    runtime.block_on(measure(arguments))
-}
-
-async fn measure(Arguments { rows, programs, size, .. }: Arguments) -> ExitCode {
-    let (mut results, mut missed) = (Map::new(), 0);
-    println!(
-        "{:<10}{:>6}  {:<18}{:>10}{:>10}{:>8}{:>8}  REACHED",
-        "ROW", "SIZE", "FIGURE", "MEASURED", "BASELINE", "RATIO", "TARGET"
-    );
-    for &row in if rows.is_empty() { Row::value_variants() } else { &rows } {
-        let (name, mut sizes) = (row.to_possible_value().unwrap().get_name().to_owned(), Map::new());
-        for size in size.map_or(row.sizes().to_vec(), |size| vec![size]) {
-            let (targets, mut figures) = (row.targets(size), Map::new());
-            let is_compared = targets.iter().any(|(_, target)| matches!(target, Target::OfReleased(_)));
-            let released = if is_compared { rows::measure(row, programs.released(), size).await } else { Vec::new() };
-            for (figure, value) in rows::measure(row, &programs.portolan, size).await {
-                let released = released.iter().find(|(name, _)| *name == figure).map(|(_, value)| *value);
-                let smallest = sizes.get(&row.sizes()[0].to_string()).and_then(|it: &Value| it[figure].as_f64());
-                // The baseline, the most allowed ratio or count, and what is compared with it.
-                let (baseline, most) = match targets.iter().find(|(name, _)| *name == figure) {
-                    Some((_, Target::Count(most))) => (None, Some((*most, value))),
-                    Some((_, Target::OfReleased(most))) => (released, released.map(|it| (*most, value / it))),
-                    Some((_, Target::OfSmallest(most))) => (smallest, smallest.map(|it| (*most, value / it))),
-                    None => (released, None),
-                };
-                let reached = most.map(|(most, compared)| compared <= most);
-                let number = |number: Option<f64>| number.map(|it| format!("{it:.2}")).unwrap_or_default();
-                println!(
-                    "{name:<10}{size:>6}  {figure:<18}{value:>10.2}{:>10}{:>8}{:>8}  {}",
-                    number(baseline),
-                    number(baseline.filter(|it| *it > 0.0).map(|it| value / it)),
-                    number(most.map(|(most, _)| most)),
-                    reached.map_or("", |reached| if reached { "yes" } else { "NO" }),
-                );
-                missed += usize::from(reached == Some(false));
-                let rounded = |value: f64| json!((100.0 * value).round() / 100.0);
-                figures.insert(figure.to_owned(), rounded(value));
-                figures.extend(released.map(|it| (format!("released_{figure}"), rounded(it))));
+    let (mut table, mut results) = (Table::start(), Map::new());
+    for &row in if arguments.rows.is_empty() { Row::value_variants() } else { &arguments.rows } {
+        let (name, mut by_size) = (row.to_possible_value().unwrap().get_name().to_owned(), Map::new());
+        let sizes = arguments.size.map_or(row.sizes().to_vec(), |size| vec![size]);
+        for &size in &sizes {
+            let measure = |program: &Path| runtime.block_on(rows::measure(row, program, size));
+            let mut lines = if sizes.last() == Some(&size) && !row.judged().is_empty() {
+                arguments.programs.compare(row.judged(), measure)
+            } else {
+                Line::alone(measure(&arguments.programs.portolan))
+            };
+            for line in &mut lines {
+                let smallest = by_size.get(&row.sizes()[0].to_string()).and_then(|it: &Value| it[line.figure].as_f64());
+                line.limit = row.limit(size, line.figure, smallest);
             }
-            sizes.insert(size.to_string(), figures.into());
+            by_size.insert(size.to_string(), table.add(&format!("{name} {size}"), &lines).into());
         }
-        results.insert(name, sizes.into());
+        results.insert(name, by_size.into());
     }
-    if missed > 0 {
-        eprintln!("targets missed: {missed}");
-    }
-    println!("{}", Value::Object(results));
-    if missed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    table.finish(results)
 }

@@ -5,6 +5,7 @@
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 #![allow(unreachable_pub, reason = "a test binary exports nothing")]
 
+mod benchmarks;
 mod check;
 mod cli;
 mod common;

@@ -24,6 +24,12 @@ fn seeds() -> std::ops::Range<u64> {
     range.unwrap_or_else(|| panic!("PORTOLAN_TEST_SEEDS is {text:?}; expected FIRST..END, such as 1000..2000"))
 }
 
+/// The most of `samples` that may go wrong, if `rate` of them did in the last release: three standard deviations above that.
+fn most_by_chance(rate: f64, samples: usize) -> usize {
+    let expected = rate * samples as f64;
+    (expected + 3.0 * expected.sqrt()) as usize
+}
+
 /// Runs `check` with each seed, and fails with the first error if any did.
 fn each_seed(check: impl Fn(u64) -> Result<(), String>) {
     each_seed_and(&[], check);

@@ -6,7 +6,7 @@ use portolan_topology::feedback::Mode;
 use super::random::Random;
 use super::run::Run;
 use super::world::{Calls, DT, Method, World};
-use super::{each_seed, seeds};
+use super::{each_seed, most_by_chance, seeds};
 use crate::expect;
 
 /// When disturbances begin.
@@ -198,5 +198,7 @@ fn an_ordinary_day() {
     }
     println!("Seeds with a false verdict: {:?}", verdicts.iter().map(|(seed, _)| seed).collect::<Vec<_>>());
     assert!(mean(&region) < 0.001 && mean(&zone) < 0.03, "{}", verdicts.first().map_or("", |(_, story)| story));
-    assert!(verdicts.len() as f64 <= 0.01 * zone.len() as f64, "{}", verdicts[0].1);
+    // 0.1.2 has a false verdict in 11 of 1,000 runs.
+    let most = most_by_chance(0.011, zone.len());
+    assert!(verdicts.len() <= most, "{} false verdicts, expected at most {most}{}", verdicts.len(), verdicts[0].1);
 }

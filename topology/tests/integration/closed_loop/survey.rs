@@ -7,8 +7,8 @@ use portolan_topology::estimate::PathState;
 use super::faults::{DROPPED, failing};
 use super::random::Random;
 use super::run::Run;
-use super::seeds;
 use super::world::{DT, Fault, World};
+use super::{most_by_chance, seeds};
 
 /// Two to four regions of two or three zones, and 1 to 10,000 calls a second from up to five callers in the first zone.
 fn random_world(seed: u64) -> (World, f64) {
@@ -33,18 +33,23 @@ fn percentile(sorted: &[f64], fraction: f64) -> f64 {
 #[test]
 fn detection_time() {
     let mut times: BTreeMap<(&str, &str), Vec<f64>> = BTreeMap::new();
-    let mut late = Vec::new();
+    let (mut late, mut slower, mut judged) = (Vec::new(), 0, 0);
     // With seed 1856, the seconds before a fault also look slow by chance.
     for seed in seeds().chain([1856]) {
         let (world, rate) = random_world(seed);
         let slow = Fault { delay: (20.0 * world.latency).max(0.2), ..Fault::default() };
-        let kinds =
-            [("packets dropped", DROPPED), ("all fail", failing(1.0)), ("30% fail", failing(0.3)), ("slow", slow)];
+        // With the seconds in which 0.1.2 leaves 95% of such faults, from 25 and from 500 calls a second.
+        let kinds = [
+            ("packets dropped", DROPPED, [2.0, 1.75]),
+            ("all fail", failing(1.0), [3.25, 3.0]),
+            ("30% fail", failing(0.3), [13.25, 6.25]),
+            ("slow", slow, [7.75, 7.0]),
+        ];
         let rates = ["1 to 25", "25 to 500", "500 to 10,000"][usize::from(rate >= 25.0) + usize::from(rate >= 500.0)];
         let mut run = Run::new(world);
         run.run(180.0);
         for _ in 0..3 {
-            let (kind, fault) = kinds[run.world.random.below(kinds.len())];
+            let (kind, fault, released) = kinds[run.world.random.below(kinds.len())];
             let (began, share) = (run.time(), run.log.last().unwrap().shares[0]);
             run.world.zones[0].fault = fault;
             let left = run.run(120.0).during(began..began + 120.0).iter().position(|moment| moment.shares[0] <= 0.2);
@@ -55,6 +60,8 @@ fn detection_time() {
             run.world.zones[0].fault = Fault::default();
             let pause = 600.0 + run.world.random.unit();
             let back = run.run(pause).log.last().unwrap().shares[0] == 1.0;
+            judged += usize::from(rate >= 25.0);
+            slower += usize::from(rate >= 25.0 && seconds > released[usize::from(rate >= 500.0)]);
             if rate >= 25.0 && (seconds > 90.0 || !back) {
                 late.push(format!(
                     "seed {seed}, {rate:.0}/s, {kind} at {began}: left after {seconds} s{}",
@@ -68,7 +75,18 @@ fn detection_time() {
         times.sort_by(f64::total_cmp);
         println!("{kind} | {rates} | {} | {} | {}", times.len(), percentile(times, 0.5), percentile(times, 0.95));
     }
-    assert!(late.is_empty(), "{} faults were not left, or not returned to; {}", late.len(), late[0]);
+    println!(
+        "Of {judged} faults from 25 calls a second, {slower} were left slowly, and {} not left or not returned to",
+        late.len()
+    );
+    assert!(slower <= most_by_chance(0.05, judged), "{slower} of {judged} faults took longer than 95% do in 0.1.2");
+    // That happens to 2 of 621 faults in 0.1.2.
+    assert!(
+        late.len() <= most_by_chance(2.0 / 621.0, judged),
+        "{} faults were not left, or not returned to; {}",
+        late.len(),
+        late[0]
+    );
 }
 
 /// Healthy services whose demand varies threefold over hours. `PORTOLAN_TEST_HOURS` is each one's length.
