@@ -16,5 +16,5 @@ for class in $(jar --list --file "$jar" | sed -n 's/\.class$//p' | sort); do
 done
 
 cd "$built/node"
-node --print 'Object.entries(require("@portolan/grpc")).map(([name, it]) => `node: @portolan/grpc: ${typeof it} ${name}`).join("\n")'
+node --print 'Object.entries(require("@portolan/grpc")).map(([name, it]) => ["node: @portolan/grpc:", typeof it, name].join(" ")).join("\n")'
 sed -n 's/^export/node: &/p' node_modules/@portolan/grpc/index.d.ts
