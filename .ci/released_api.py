@@ -1,17 +1,19 @@
 """Prints a Rust library that compiles only while a release's public API can still be used in the same way.
 
-Usage: released_api.py RUSTDOC_JSON…   (every library crate of one release, documented by .ci/rustdoc-json)
+Usage: released_api.py RUSTDOC_JSON… --internal RUSTDOC_JSON…   (the library crates of one release, from .ci/rustdoc-json)
+
+Of an internal crate, only what the others re-export is public.
 
 Unlike cargo-semver-checks, the compiler follows re-exports between crates. Each line of the output is one check.
 Results pass through a tuple variable, because a coercion would otherwise hide a changed type.
 `#[doc(hidden)]` items are not checked. Any construct that is not handled here is an error.
 """
 
+import argparse
 import gc
 import json
 import pathlib
 import re
-import sys
 from collections.abc import Iterable, Iterator
 from typing import Any
 
@@ -81,7 +83,7 @@ def with_lifetime(value: Json, lifetime: str) -> Json:
 class Crate:
     """One crate's JSON: its public paths, and its types as Rust source."""
 
-    def __init__(self, file: str, names: dict[str, str]) -> None:
+    def __init__(self, file: str, names: dict[str, str], internal: dict[str, "Crate"]) -> None:
         document = json.loads(pathlib.Path(file).read_bytes())
         if document["format_version"] != FORMAT_VERSION:
             raise unknown({"format_version": document["format_version"]})
@@ -90,19 +92,25 @@ class Crate:
         self.names = names  # From definition to public path, for all crates of the release.
         self.self_type = "Self"
         self.exports: dict[int, list[str]] = {}
-        self.export(document["root"], self.index[document["root"]]["name"])
+        self.internal = internal  # By name.
+        self.root: int = document["root"]
+        self.crate_name: str = self.index[self.root]["name"]
 
     def export(self, key: int, path: str, glob: bool = False) -> None:
-        item = self.index.get(key)
+        item, definition = self.index.get(key), self.definitions[key]
         if item is not None and hidden(item):
             return
-        is_module = self.definitions[key]["kind"] == "module"
+        if item is None and (other := self.internal.get(definition["path"][0])):
+            (there,) = (key for key, entry in other.definitions.items() if entry == definition | {"crate_id": 0})
+            other.export(there, path, glob)
+            return
+        is_module = definition["kind"] == "module"
         if (glob and not is_module) or (item is None and is_module):
-            raise unknown({"re-export": self.definitions[key]})
+            raise unknown({"re-export": definition})
         if not glob:
             self.exports.setdefault(key, []).append(path)
         if item is not None and not is_module:
-            self.names.setdefault("::".join(self.definitions[key]["path"]), path)
+            self.names.setdefault("::".join(definition["path"]), path)
         for child in self.public(item["inner"]["module"]["items"] if item and is_module else []):
             if use := child["inner"].get("use"):
                 self.export(use["id"], path if use["is_glob"] else f"{path}::{use['name']}", use["is_glob"])
@@ -409,11 +417,17 @@ def check_crate(crate: Crate) -> Iterator[str]:
 
 
 def main() -> None:
-    if len(sys.argv) < 2:
-        sys.exit(__doc__)
+    parser = argparse.ArgumentParser(usage=__doc__)
+    parser.add_argument("public", nargs="+")
+    parser.add_argument("--internal", nargs="*", default=[])
+    files = parser.parse_args()
     gc.disable()  # It would scan the large documents over and over.
     names: dict[str, str] = {}
-    crates = [Crate(file, names) for file in sys.argv[1:]]
+    internal: dict[str, Crate] = {}
+    crates = [Crate(file, names, internal) for file in files.public + files.internal]
+    internal.update((crate.crate_name, crate) for crate in crates[len(files.public):])
+    for crate in crates[: len(files.public)]:
+        crate.export(crate.root, crate.crate_name)
     print(PRELUDE)
     for crate in crates:
         for check in check_crate(crate):
