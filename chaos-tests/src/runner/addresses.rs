@@ -4,7 +4,7 @@
 //! it and use different ports. Ports are chosen below the kernel's ephemeral range, so that a restarted process can
 //! bind its port again.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -28,8 +28,8 @@ pub struct Addresses {
     block: Option<(u8, u8)>,
     /// How many hosts were handed out.
     hosts: u16,
-    /// Ports handed out at the shared address.
-    taken: Vec<u16>,
+    /// What was handed out. Nothing listens there until the processes start.
+    taken: HashSet<SocketAddr>,
     random: StdRng,
     /// If each host gets a network namespace: their subnet, and the next port of each.
     subnet: Option<(Subnet, HashMap<IpAddr, u16>)>,
@@ -46,7 +46,7 @@ impl Addresses {
         let mut random = StdRng::seed_from_u64(seed);
         // Four blocks are enough for the largest scenario.
         let block = many.then(|| (random.random_range(16..240), random.random_range(1..250)));
-        Self { block, hosts: 0, taken: Vec::new(), random, subnet: None }
+        Self { block, hosts: 0, taken: HashSet::new(), random, subnet: None }
     }
 
     /// For hosts in new network namespaces, where every port is free. Hosts of one type get the same ports.
@@ -72,14 +72,10 @@ impl Addresses {
             let next = ports.entry(host).and_modify(|port| *port += 1).or_insert(PORTS.start);
             return Ok(SocketAddr::new(host, wanted.unwrap_or(*next)));
         }
-        let shared = self.block.is_none();
         let drawn = std::iter::repeat_with(|| self.random.random_range(PORTS)).take(TRIES);
         for port in wanted.into_iter().chain(drawn) {
             let address = SocketAddr::new(host, port);
-            if !(shared && self.taken.contains(&port)) && sockets::is_free(address) {
-                if shared {
-                    self.taken.push(port);
-                }
+            if sockets::is_free(address) && self.taken.insert(address) {
                 return Ok(address);
             }
         }
@@ -89,8 +85,6 @@ impl Addresses {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::HashSet;
-
     use super::*;
 
     #[test]
@@ -115,6 +109,14 @@ mod tests {
         let first = addresses.port(host, None).unwrap();
         let second = addresses.port(host, Some(first.port())).unwrap();
         assert_ne!(first, second, "the wanted port was handed out before");
+    }
+
+    #[test]
+    fn no_port_of_a_host_is_handed_out_twice() {
+        let mut addresses = Addresses::new(7);
+        let host = addresses.host();
+        let given: HashSet<_> = (0..1000).map(|_| addresses.port(host, None).unwrap()).collect();
+        assert_eq!(given.len(), 1000);
     }
 
     #[test]
