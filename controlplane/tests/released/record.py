@@ -407,10 +407,11 @@ spec:
         subscribe(voter["xdsPlaintext"]),
     ):
         until(is_in_use)
-        (work / "east-a/route.yaml").write_text(ROUTE.replace("/next.*", "/next("))
-        time.sleep(2)
+        routes = work / "voter/records/accepted-routes"
+        until(lambda: routes.exists() and "/next.*" in routes.read_text())
         for name, path in [("endpoints", "endpoints/a.shop"), ("route", "explain/b.shop?from=e1")]:
             (work / f"{name}.json").write_text(call(voter["admin"], "GET", f"/api/v1/{path}")[1])
+        (work / "east-a/route.yaml").write_text(ROUTE.replace("/next.*", "/next("))
         pack(work, "gateways.tar.gz", ["voter"])
 
 
