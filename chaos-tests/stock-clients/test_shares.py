@@ -13,10 +13,6 @@ def load(callers):
 
 
 class Shares(Clients):
-    def disable_outlier_detection(self):
-        """With it, grpc-java can fail a call whenever a pod is removed: see docs/clients.md."""
-        self.policy(pathHealth="Off")
-
     def test_weights_apply_and_their_load_reports_are_merged(self):
         self.publish([self.backend("large", 17), self.backend("medium", 2), self.backend("small")])
         load(callers := self.start())
@@ -34,7 +30,6 @@ class Shares(Clients):
     def test_a_new_pod_follows_its_ramp_and_disturbs_no_call_or_connection(self):
         old, new, window = self.backend("old"), self.backend("new"), 24
         self.addCleanup((release := new.hold_first_calls()).set)
-        self.disable_outlier_detection()
         self.publish([old], warmup=f"{window}s")
         # The pods that a control plane finds at its start are warm.
         self.kill("east")
@@ -61,7 +56,6 @@ class Shares(Clients):
 
     def test_calls_stay_in_a_zone_whose_pods_all_change_their_group_and_leave_when_they_stop(self):
         standby, current = self.backend("standby", zone="east-b"), self.backend("first")
-        self.disable_outlier_detection()
         self.publish([current, standby], warmup="2s")
         load(callers := self.start())
         for weight in (1, 3, 1, 3):

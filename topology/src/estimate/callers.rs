@@ -24,6 +24,7 @@ pub(super) struct Callers {
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 struct Caller {
     kind: ClientKind,
+    never_ejects: bool,
     seen: Duration,
     /// Its calls in progress in the last two reports, newest first.
     in_progress: [f64; 2],
@@ -72,11 +73,17 @@ impl Callers {
         self.turnover.0 += bound.min((open - 2.0 * last + earlier).powi(2) / 6.0);
         self.turnover.1 += open - caller.minimum;
         (caller.kind, caller.seen, caller.in_progress[1]) = (sample.kind, now, last);
+        caller.never_ejects = sample.never_ejects;
         counts
     }
 
     pub(super) fn expire(&mut self, now: Duration) {
         self.by_id.retain(|_, caller| now < caller.seen + 2 * P.persistence);
+    }
+
+    /// Whether all of them eject a bad endpoint by default.
+    pub(super) fn all_eject(&self) -> bool {
+        self.by_id.values().all(|caller| !caller.never_ejects)
     }
 
     /// The calls in progress above the callers' minimums.

@@ -35,6 +35,9 @@ pub struct Sample {
     pub trust: Trust,
     /// The kind of client.
     pub kind: ClientKind,
+    /// Whether the client keeps calling a bad endpoint, unless a policy sets outlier detection.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub never_ejects: bool,
     /// The time that the report covers.
     pub interval: Duration,
     /// Calls started.

@@ -189,7 +189,8 @@ impl Feed {
     }
 
     pub(super) fn caller(self: &Arc<Self>, node: &Node, identity: Identity) -> Caller {
-        let kind = match ClientClass::of(node) {
+        let class = ClientClass::of(node);
+        let kind = match class {
             ClientClass::Envoy => ClientKind::Envoy,
             ClientClass::Portolan => ClientKind::Portolan,
             _ => ClientKind::Grpc,
@@ -198,6 +199,7 @@ impl Feed {
             feed: self.clone(),
             number: self.next_caller.fetch_add(1, Ordering::Relaxed),
             kind,
+            never_ejects: !class.ejects_by_default(),
             identity,
             client: ClientId::of(node),
             is_gateway: node
@@ -220,6 +222,7 @@ pub(super) struct Caller {
     feed: Arc<Feed>,
     number: u64,
     kind: ClientKind,
+    never_ejects: bool,
     identity: Identity,
     client: ClientId,
     is_gateway: bool,
@@ -304,7 +307,7 @@ impl Caller {
                 (sample.identity, sample.trust) = (self.identity.hash, self.identity.trust(&calls.name.service));
                 (sample.issued, sample.succeeded, sample.failed) = (report.issued, report.succeeded, report.failed);
                 sample.in_progress = *calls.open_if_warm.get(destination).unwrap_or(&report.in_progress);
-                sample.utilization = utilization(report);
+                (sample.utilization, sample.never_ejects) = (utilization(report), self.never_ejects);
                 batch.push(destination, sample);
                 *own += 1;
                 input.waiting += 1;

@@ -51,6 +51,12 @@ impl ClientClass {
         matches!(self, Self::GrpcCore | Self::GrpcJs | Self::GrpcGo | Self::GrpcJava)
     }
 
+    /// Whether the client ejects a bad endpoint unless a policy says otherwise. With outlier detection, grpc-java can lose
+    /// the calls to an endpoint that is being removed: they never end, despite their deadline.
+    pub(crate) fn ejects_by_default(self) -> bool {
+        self != Self::GrpcJava
+    }
+
     /// One class among those that get the same endpoints as this one.
     pub(super) fn for_endpoints(self) -> Self {
         match self {

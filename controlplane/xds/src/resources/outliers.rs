@@ -33,7 +33,7 @@ pub(super) fn present(policy: &Effective, class: ClientClass) -> Option<OutlierD
         // Without this, Envoy keeps using endpoints that are marked healthy but fail.
         _ if class.may_be_envoy() => Some(explicit(Detection::default(), class)),
         // An ejection by chance would remap keys.
-        _ if class.is_stock_grpc() && mode != Mode::Off && !keyed => Some(grpc_default()),
+        _ if class.is_stock_grpc() && class.ejects_by_default() && mode != Mode::Off && !keyed => Some(grpc_default()),
         _ => None,
     }
 }
@@ -57,10 +57,10 @@ fn success_rate(max_ejection_percent: u32) -> OutlierDetection {
     }
 }
 
-/// gRPC counts every status but OK as a failure, so there is no absolute threshold. Ejections by chance cost at most a
-/// tenth of a priority's endpoints, rounded up.
+/// gRPC counts every status but OK as a failure, so there is no absolute threshold. It also ejects by chance, and applies
+/// the cap to the endpoints of all priorities together. The least cap allows one ejection for each hundred of them, rounded up.
 fn grpc_default() -> OutlierDetection {
-    OutlierDetection { enforcing_failure_percentage: u32_value(0), ..success_rate(10) }
+    OutlierDetection { enforcing_failure_percentage: u32_value(0), ..success_rate(1) }
 }
 
 /// Connection failures and timeouts eject whole localities, so Envoy fails over without a control plane. Error responses
@@ -135,7 +135,7 @@ mod tests {
 
     #[test]
     fn by_default_error_responses_are_only_compared() {
-        for class in CLASSES.into_iter().filter(|class| class.is_stock_grpc() || *class == ClientClass::Envoy) {
+        for class in [ClientClass::GrpcCore, ClientClass::GrpcJs, ClientClass::GrpcGo, ClientClass::Envoy] {
             let served = under(EffectivePolicy::default(), Mode::Enforce, class).unwrap();
             assert_eq!(served.enforcing_success_rate, u32_value(100), "{class:?}");
             assert_eq!(served.enforcing_failure_percentage.unwrap_or_default().value, 0, "{class:?}");
@@ -145,9 +145,11 @@ mod tests {
             if class == ClientClass::Envoy {
                 assert!(served.split_external_local_origin_errors);
                 assert_eq!(served.enforcing_consecutive_5xx, u32_value(0));
+            } else {
+                assert_eq!(served.max_ejection_percent, u32_value(1), "standbys must not raise the cap");
             }
         }
-        for class in [ClientClass::Portolan, ClientClass::Unknown] {
+        for class in [ClientClass::GrpcJava, ClientClass::Portolan, ClientClass::Unknown] {
             assert_eq!(under(EffectivePolicy::default(), Mode::Enforce, class), released(class), "{class:?}");
         }
     }
@@ -161,7 +163,8 @@ mod tests {
             assert_eq!(under(EffectivePolicy::default(), Mode::Off, class), released(class), "{class:?}");
             assert_eq!(under(canary.clone(), Mode::Enforce, class), released(class), "{class:?}");
             assert_eq!(under(hashed.clone(), Mode::Observe, class), released(class), "{class:?}");
-            let observed = if class.is_stock_grpc() { Some(grpc_default()) } else { released(class) };
+            let ejects = class.is_stock_grpc() && class != ClientClass::GrpcJava;
+            let observed = if ejects { Some(grpc_default()) } else { released(class) };
             assert_eq!(under(EffectivePolicy::default(), Mode::Observe, class), observed, "{class:?}");
         }
     }

@@ -302,7 +302,7 @@ fn grpc_gets_two_choices_within_weighted_localities_and_envoy_its_own_form_of_it
             100_000,
             "gRPC enforces 1024 where none is said"
         );
-        assert_eq!(cluster.outlier_detection.is_some(), class != ClientClass::Portolan);
+        assert_eq!(cluster.outlier_detection.is_none(), matches!(class, ClientClass::Portolan | ClientClass::GrpcJava));
         assert!(cluster.typed_extension_protocol_options.len() == 1, "Envoy fails gRPC calls without HTTP/2 options");
     }
 }

@@ -48,6 +48,8 @@ impl Paths {
         let suspects = used.filter_map(|(to, path)| Some((to.clone(), path.suspect?))).filter(|(to, suspect)| {
             // Gateways hide how many endpoints fail.
             let direct = scope.planned(to).filter(|planned| planned.route == Route::Direct);
+            let ejects = scope.context.policy.outlier_detection.is_some() || self.paths[to].callers.all_eject();
+            let direct = direct.filter(|_| ejects);
             now >= suspect.since + P.patience || !direct.is_some_and(|it| suspect.symptom.fits_one_endpoint(it.ready))
         });
         let strength = |symptom: &Symptom| symptom.comparison.strength;

@@ -83,6 +83,19 @@ fn own_zone_hangs_and_calls_have_no_deadline() {
 }
 
 #[test]
+fn a_zone_with_one_bad_pod_is_left_if_its_callers_cannot_eject_that() {
+    each_seed(|seed| {
+        let mut world = World::new(&[&[10, 10]], &[], seed).with_callers(0, 1, 300.0);
+        world.callers[0].edit = |sample| sample.never_ejects = true;
+        let mut run = warm(world);
+        run.world.zones[0].fault = failing(0.1);
+        succeeds_within(&mut run, 15.0)?;
+        expect!(run, run.success(46.0..50.0), == 1.0);
+        Ok(())
+    });
+}
+
+#[test]
 fn own_region_is_sick() {
     for (fault, limit) in [(DROPPED, 8.0), (failing(1.0), 8.0), (failing(0.3), 18.0)] {
         each_seed(|seed| {

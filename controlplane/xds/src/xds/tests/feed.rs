@@ -84,6 +84,16 @@ async fn a_report_keeps_its_port_scope_kind_and_dropped_calls() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_report_says_whether_its_client_keeps_bad_endpoints() {
+    let (plane, _ads, _) = Plane::serving(Kind::Eds).await;
+    for (agent, never_ejects) in [("gRPC Go", false), ("gRPC Java", true)] {
+        let reports = Reports::open(&plane, Node { user_agent_name: agent.into(), ..node("", "a") }).await;
+        reports.send(vec![stats(SHOP, "a", 60)]).await;
+        assert_eq!(plane.feed.take()[0].1.samples[0].1[0].never_ejects, never_ejects, "{agent}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_report_counts_only_while_its_own_client_subscribes() {
     let (plane, mut ads, _) = Plane::serving(Kind::Eds).await;
     let stranger = Reports::open(&plane, Node { id: "stranger".into(), ..node("", "a") }).await;
