@@ -9,8 +9,8 @@ use super::world::{DT, Fault, World};
 use super::{each_seed, each_seed_and};
 use crate::expect;
 
-pub const DROPPED: Fault = Fault { errors: 0.0, delay: 0.0, dropped: true };
-pub const SLOW: Fault = Fault { errors: 0.0, delay: 0.19, dropped: false };
+pub const DROPPED: Fault = Fault { errors: 0.0, delay: 0.0, hung: 0.0, dropped: true };
+pub const SLOW: Fault = Fault { errors: 0.0, delay: 0.19, hung: 0.0, dropped: false };
 
 pub fn failing(errors: f64) -> Fault {
     Fault { errors, ..Fault::default() }

@@ -5,12 +5,15 @@
 #![allow(clippy::print_stdout, reason = "the survey prints its figures")]
 
 mod capacity;
+mod chooser;
 mod false_alarms;
 mod faults;
+mod history;
 mod identities;
 mod noisy_faults;
 mod ordinary_day;
 mod random;
+mod regret;
 mod replay;
 mod run;
 mod stored;
@@ -22,6 +25,18 @@ fn seeds() -> std::ops::Range<u64> {
     let Ok(text) = std::env::var("PORTOLAN_TEST_SEEDS") else { return 0..2 };
     let range = text.split_once("..").and_then(|(first, end)| Some(first.parse().ok()?..end.parse().ok()?));
     range.unwrap_or_else(|| panic!("PORTOLAN_TEST_SEEDS is {text:?}; expected FIRST..END, such as 1000..2000"))
+}
+
+/// The result of `measure` for each seed, in order. It uses all cores.
+fn for_seeds<T: Send>(measure: impl Fn(u64) -> T + Sync) -> Vec<(u64, T)> {
+    let threads = std::thread::available_parallelism().map_or(1, usize::from);
+    let part = |first| Vec::from_iter(seeds().skip(first).step_by(threads).map(|seed| (seed, measure(seed))));
+    let mut all: Vec<_> = std::thread::scope(|scope| {
+        let parts: Vec<_> = (0..threads).map(|first| scope.spawn(move || part(first))).collect();
+        parts.into_iter().flat_map(|part| part.join().unwrap()).collect()
+    });
+    all.sort_by_key(|(seed, _)| *seed);
+    all
 }
 
 /// The most of `samples` that may go wrong, if `rate` of them did in the last release: three standard deviations above that.

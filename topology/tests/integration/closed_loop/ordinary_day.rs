@@ -6,7 +6,7 @@ use portolan_topology::feedback::Mode;
 use super::random::Random;
 use super::run::Run;
 use super::world::{Calls, DT, Method, World};
-use super::{each_seed, most_by_chance, seeds};
+use super::{each_seed, for_seeds, most_by_chance};
 use crate::expect;
 
 /// When disturbances begin.
@@ -145,8 +145,7 @@ fn random_service(random: &mut Random, seed: u64) -> (World, f64) {
 /// Ten minutes of drifting demand, with one disturbance about every two minutes.
 #[test]
 fn an_ordinary_day() {
-    let (mut zone, mut region, mut verdicts) = (Vec::new(), Vec::new(), Vec::new());
-    for seed in seeds() {
+    let days = for_seeds(|seed| {
         let mut random = Random(!seed);
         let (world, rate) = random_service(&mut random, seed);
         let usual: Vec<f64> = world.callers.iter().map(|caller| caller.rate).collect();
@@ -185,18 +184,28 @@ fn an_ordinary_day() {
         let mut calls = Calls::default();
         run.log.iter().for_each(|moment| calls.add(&moment.calls[0]));
         let left = |zones: usize| calls.by_zone[zones..].iter().sum::<u64>() as f64 / calls.started as f64;
-        zone.push(left(1));
-        region.push(left(2));
-        if run.transitions.iter().any(|(_, it)| it.state == PathState::Degraded) || !run.feedback.estimates.is_empty() {
-            verdicts.push((seed, run.story()));
-        }
-    }
+        let is_false =
+            run.transitions.iter().any(|(_, it)| it.state == PathState::Degraded) || !run.feedback.estimates.is_empty();
+        let away: Vec<f64> = run.log.iter().map(|moment| if moment.shares[0] <= 0.9 { DT } else { 0.0 }).collect();
+        let minutes = away.windows((60.0 / DT) as usize).step_by(4);
+        let is_long = rate >= 25.0 && minutes.into_iter().any(|minute| minute.iter().sum::<f64>() >= 30.0);
+        ([left(1), left(2)], rate >= 25.0, [is_false, is_long].map(|is| is.then(|| run.story())))
+    });
+    let [zone, region] = [0, 1].map(|at| Vec::from_iter(days.iter().map(|(_, (left, ..))| left[at])));
+    let [verdicts, long] =
+        [0, 1].map(|at| Vec::from_iter(days.iter().filter_map(|(seed, day)| Some((*seed, day.2[at].as_deref()?)))));
+    let busy = days.iter().filter(|(_, day)| day.1).count();
     let mean = |all: &[f64]| all.iter().sum::<f64>() / all.len() as f64;
     let most = |all: &[f64]| all.iter().copied().fold(0.0, f64::max);
     for (what, all) in [("zone", &zone), ("region", &region)] {
         println!("{:.3}% of calls left their {what}; {:.2}% in the worst run", 100.0 * mean(all), 100.0 * most(all));
     }
     println!("Seeds with a false verdict: {:?}", verdicts.iter().map(|(seed, _)| seed).collect::<Vec<_>>());
+    let seeds: Vec<_> = long.iter().map(|(seed, _)| seed).collect();
+    println!(
+        "Of {busy} runs from 25 calls a second, these sent a tenth out of the zone for 30 s in a minute: {seeds:?}"
+    );
+    assert!(long.len() as f64 <= 0.002 * busy as f64, "{seeds:?}{}", long[0].1);
     assert!(mean(&region) < 0.001 && mean(&zone) < 0.03, "{}", verdicts.first().map_or("", |(_, story)| story));
     // 0.1.2 has a false verdict in 11 of 1,000 runs.
     let most = most_by_chance(0.011, zone.len());

@@ -22,8 +22,32 @@ pub struct Fault {
     pub errors: f64,
     /// Seconds added to each call.
     pub delay: f64,
+    /// The fraction of calls that get no answer.
+    pub hung: f64,
     /// Whether packets are dropped.
     pub dropped: bool,
+}
+
+impl Fault {
+    /// Both faults at once.
+    pub fn and(self, other: Self) -> Self {
+        let either = |a: f64, b: f64| 1.0 - (1.0 - a) * (1.0 - b);
+        Self {
+            errors: either(self.errors, other.errors),
+            delay: self.delay + other.delay,
+            hung: either(self.hung, other.hung),
+            dropped: self.dropped || other.dropped,
+        }
+    }
+}
+
+/// A cache in each zone, which drops the keys that go unused.
+#[derive(Debug, Clone, Copy)]
+pub struct Cache {
+    /// Seconds that a miss adds.
+    pub miss: f64,
+    /// The calls per second at which about a third of them miss.
+    pub rate: f64,
 }
 
 pub struct Zone {
@@ -46,6 +70,8 @@ pub struct Zone {
     pub load: f64,
     /// Seconds of queued work.
     backlog: f64,
+    /// The fraction of calls that miss its cache.
+    misses: f64,
 }
 
 impl Zone {
@@ -86,6 +112,12 @@ pub struct Caller {
     pub methods: Vec<Method>,
     /// The calls per second that each pod accepts from it.
     pub quota: f64,
+    /// If it is shorter than the world's.
+    pub deadline: f64,
+    /// How often it repeats a call that fails.
+    pub retries: i32,
+    /// The expected fraction of its attempts that failed in the last step.
+    failing: f64,
     /// Its calls in the last step.
     pub calls: Calls,
     flows: Vec<Flow>,
@@ -95,6 +127,33 @@ pub struct Caller {
     reports: (u64, u64),
     /// The steps for which it has waited for a first connection.
     waited: u64,
+}
+
+impl Caller {
+    /// Attempts per second.
+    pub fn attempts(&self) -> f64 {
+        self.rate * (0..=self.retries).map(|retry| self.failing.powi(retry)).sum::<f64>()
+    }
+
+    /// The expected calls per second that failed in the last step, after all their attempts.
+    pub fn failures(&self) -> f64 {
+        self.rate * self.failing.powi(1 + self.retries)
+    }
+}
+
+/// What happens to the calls of one method that a zone accepts.
+struct Fate {
+    fault: Fault,
+    latency: f64,
+    deadline: f64,
+    /// The fraction of the answers that are successes.
+    success: f64,
+}
+
+impl Fate {
+    fn expected(&self) -> f64 {
+        if self.fault.dropped || self.latency >= self.deadline { 0.0 } else { self.success * (1.0 - self.fault.hung) }
+    }
 }
 
 /// One caller's calls to one zone.
@@ -141,6 +200,7 @@ pub struct World {
     pub deadline: f64,
     /// The seconds of work that a zone queues before it refuses calls.
     pub queue: f64,
+    pub cache: Option<Cache>,
     pub probes_blocked: bool,
     /// Whether callers get new shares a step late, and their reports drift.
     pub lagging: bool,
@@ -183,6 +243,7 @@ impl World {
                 frozen: false,
                 load: 0.0,
                 backlog: 0.0,
+                misses: 0.0,
             }));
             topology.links.extend((0..index).map(|other| Link {
                 between: [cluster.region.clone(), name(other).parse().unwrap()],
@@ -206,6 +267,7 @@ impl World {
             latency: 0.01,
             deadline: 1.0,
             queue: 0.5,
+            cache: None,
             probes_blocked: false,
             lagging: false,
             random: Random(seed),
@@ -231,6 +293,9 @@ impl World {
             edit: |_| {},
             methods: vec![Method::READ],
             quota: f64::INFINITY,
+            deadline: f64::INFINITY,
+            retries: 0,
+            failing: 0.0,
             calls: Calls::default(),
             flows: flows.clone(),
             received: vec![],
@@ -258,11 +323,28 @@ impl World {
     pub fn fault(&self, region: usize, zone: usize) -> Fault {
         let zone = &self.zones[zone];
         let link = self.links.get(&(region, zone.region)).copied().unwrap_or_default();
-        [link, self.everywhere].iter().fold(zone.fault, |a, b| Fault {
-            errors: 1.0 - (1.0 - a.errors) * (1.0 - b.errors),
-            delay: a.delay + b.delay,
-            dropped: a.dropped || b.dropped,
-        })
+        zone.fault.and(link).and(self.everywhere)
+    }
+
+    /// The fraction of a caller's attempts that would succeed in a zone that has room.
+    pub fn prospect(&self, index: usize, to: usize) -> f64 {
+        let methods = self.callers[index].methods.iter();
+        methods.map(|method| method.part * self.fate(index, method, to, 1.0, 0.0).expected()).sum()
+    }
+
+    fn fate(&self, index: usize, method: &Method, to: usize, share: f64, wait: f64) -> Fate {
+        let (zone, caller) = (&self.zones[to], &self.callers[index]);
+        let region = self.zones[caller.zone].region;
+        let mut fault = self.fault(region, to);
+        fault.dropped |= zone.frozen;
+        fault.errors = if zone.read_only && method.writes { 1.0 } else { fault.errors };
+        let admitted = (caller.quota * f64::from(zone.ready.max(1)) / (caller.attempts() * share)).min(1.0);
+        Fate {
+            fault,
+            latency: self.latency + method.delay + fault.delay + self.round_trips[region][zone.region] + wait,
+            deadline: self.deadline.min(caller.deadline),
+            success: (1.0 - fault.errors) * (1.0 - caller.errors) * (1.0 - method.errors) * admitted,
+        }
     }
 
     /// Runs step number `step`. `shares` are by source zone and destination; `report` gets each load report.
@@ -275,9 +357,10 @@ impl World {
             let shares = self.picks(index, &shares[from]);
             let interval = self.report_due(index, step);
             let mut own = Calls { by_zone: vec![0; count], ..Calls::default() };
+            let mut succeeding = 0.0;
             for to in 0..count {
                 for method in (0..self.callers[index].methods.len()).filter(|_| shares[to] > 0.0) {
-                    self.call((index, method), to, shares[to], queues[to], step, &mut own);
+                    succeeding += self.call((index, method), to, shares[to], queues[to], step, &mut own);
                 }
                 let caller = &mut self.callers[index];
                 let flow = &mut caller.flows[to];
@@ -301,7 +384,7 @@ impl World {
                 }
             }
             calls[from].add(&own);
-            self.callers[index].calls = own;
+            (self.callers[index].calls, self.callers[index].failing) = (own, (1.0 - succeeding).max(0.0));
         }
         calls
     }
@@ -342,21 +425,26 @@ impl World {
         (next > 0).then(|| Duration::from_secs_f64((step - last) as f64 * DT))
     }
 
-    /// Returns each zone's queueing delay and the fraction of calls that it refuses.
+    /// Returns each zone's delay from its queue and its cache, and the fraction of calls that it refuses.
     fn advance_queues(&mut self, shares: &[Vec<f64>]) -> Vec<(f64, f64)> {
         let queue = |(index, zone): (usize, &mut Zone)| {
-            zone.load = self.callers.iter().map(|caller| caller.rate * shares[caller.zone][index]).sum();
+            zone.load = self.callers.iter().map(|caller| caller.attempts() * shares[caller.zone][index]).sum();
             let utilization = zone.utilization();
             let before = zone.backlog;
             let offered = before + (utilization - 1.0) * DT;
             zone.backlog = offered.clamp(0.0, self.queue);
             let refused = (offered - self.queue).max(0.0) / (utilization * DT).max(1e-9);
             let near_saturation = self.latency * utilization.min(0.98).powi(8) / (1.0 - utilization.min(0.98)) / 4.0;
-            ((before + zone.backlog) / 2.0 + near_saturation, refused)
+            let missed = self.cache.map_or(0.0, |cache| {
+                zone.misses += ((-zone.load / cache.rate).exp() - zone.misses) * DT / 4.0;
+                zone.misses * cache.miss
+            });
+            ((before + zone.backlog) / 2.0 + near_saturation + missed, refused)
         };
         self.zones.iter_mut().enumerate().map(queue).collect()
     }
 
+    /// Returns the expected fraction of all of the caller's attempts that succeed this way.
     fn call(
         &mut self,
         (index, method): (usize, usize),
@@ -365,24 +453,21 @@ impl World {
         (wait, refused): (f64, f64),
         step: u64,
         calls: &mut Calls,
-    ) {
-        let region = self.zones[self.callers[index].zone].region;
-        let (mut fault, zone, caller) = (self.fault(region, to), &self.zones[to], &self.callers[index]);
-        let method = caller.methods[method];
-        fault.dropped |= zone.frozen;
-        fault.errors = if zone.read_only && method.writes { 1.0 } else { fault.errors };
-        let admitted = (caller.quota * f64::from(zone.ready.max(1)) / (caller.rate * share)).min(1.0);
-        let success = (1.0 - fault.errors) * (1.0 - caller.errors) * (1.0 - method.errors) * admitted;
-        let round_trip = self.round_trips[region][self.zones[to].region];
+    ) -> f64 {
+        let method = self.callers[index].methods[method];
+        let fate = self.fate(index, &method, to, share, wait);
+        let (expected, Fate { fault, latency, deadline, success }) = ((1.0 - refused) * fate.expected(), fate);
+        let succeeding = method.part * share * expected;
+        let round_trip = self.round_trips[self.zones[self.callers[index].zone].region][self.zones[to].region];
         let (random, caller) = (&mut self.random, &mut self.callers[index]);
-        let started = random.poisson(caller.rate * method.part * share * DT);
+        let started = random.poisson(caller.attempts() * method.part * share * DT);
         calls.started += started;
         calls.by_zone[to] += started;
         let flow = &mut caller.flows[to];
         flow.connected |= !fault.dropped;
         // gRPC does not report a call that waits for its first connection.
         if started == 0 || !flow.connected {
-            return;
+            return succeeding;
         }
         flow.sample.issued += started;
         flow.sample.in_progress += started;
@@ -393,18 +478,14 @@ impl World {
                 *(if succeeded { &mut ending.0 } else { &mut ending.1 }) += count;
             }
         };
-        if fault.dropped {
-            return end(random, started, self.deadline, false);
-        }
-        let rejected = random.binomial(started, refused);
+        let rejected = if fault.dropped { 0 } else { random.binomial(started, refused) };
         end(random, rejected, round_trip, false);
-        let latency = self.latency + method.delay + fault.delay + round_trip + wait;
-        if latency >= self.deadline {
-            return end(random, started - rejected, self.deadline, false);
-        }
-        let failed = random.binomial(started - rejected, 1.0 - success);
+        let hung = if fault.dropped || latency >= deadline { 1.0 } else { fault.hung };
+        let hung = random.binomial(started - rejected, hung);
+        end(random, hung, deadline, false);
+        let failed = random.binomial(started - rejected - hung, 1.0 - success);
         end(random, failed, latency, false);
-        let succeeded = started - rejected - failed;
+        let succeeded = started - rejected - hung - failed;
         let streams = random.binomial(succeeded, caller.streams.0);
         end(random, succeeded - streams, latency, true);
         for _ in 0..streams {
@@ -412,7 +493,8 @@ impl World {
             end(random, 1, length, true);
         }
         calls.succeeded += succeeded;
-        calls.expected += started as f64 * (1.0 - refused) * success;
+        calls.expected += started as f64 * expected;
         calls.fast += if fault.delay == 0.0 { succeeded } else { 0 };
+        succeeding
     }
 }
