@@ -27,6 +27,8 @@ struct Count {
     expected: u32,
     /// Higher counts of the recent past, each with the time when it is forgotten.
     earlier: Vec<(Duration, u32)>,
+    /// Until when its latest rise may be the surge of a rolling update, and the count before it.
+    surge: Option<(Duration, u32)>,
     /// Whether an endpoint has been ready.
     has_history: bool,
 }
@@ -35,12 +37,20 @@ impl Count {
     /// Returns whether there is still something to remember.
     fn update(&mut self, counts: EndpointCounts, now: Duration) -> bool {
         self.earlier.retain(|(until, _)| now < *until);
+        self.surge.take_if(|(until, _)| now >= *until);
+        let listed = counts.total - counts.draining;
+        // Endpoints that leave right after others became ready have been replaced by them.
+        if let Some((_, before)) = self.surge.filter(|_| counts.draining > 0 || listed < self.expected) {
+            self.expected = self.expected.min(before);
+        }
         let peak = self.earlier.iter().map(|(_, count)| *count).fold(self.expected, u32::max);
         self.has_history &= peak > 0;
-        let listed = counts.total - counts.draining;
         let expected = if self.has_history { peak.clamp(counts.ready, listed) } else { listed };
         if expected < self.expected {
             self.earlier.push((now + REMEMBERED, self.expected));
+        }
+        if self.has_history && expected > peak {
+            self.surge = Some((now + REMEMBERED, self.surge.map_or(peak, |(_, before)| before)));
         }
         self.expected = expected;
         self.has_history |= counts.ready > 0;
@@ -133,6 +143,7 @@ impl Expected {
             expected: counts.total - counts.draining,
             // A rollout may have been under way.
             earlier: Vec::from_iter((counts.draining > 0).then_some((REMEMBERED, counts.total))),
+            surge: None,
             has_history: counts.ready + counts.draining > 0,
         };
         let counts = |service: &LocalService| Counts(zones(service).map(|(key, it)| (key, count(it))).collect());
@@ -148,7 +159,7 @@ impl Expected {
             };
             let counts = self.services.entry(id).or_default();
             for (key, expected) in theirs {
-                *counts.entry(key) = Count { expected, earlier: Vec::new(), has_history: true };
+                *counts.entry(key) = Count { expected, has_history: true, ..Count::default() };
             }
         }
     }

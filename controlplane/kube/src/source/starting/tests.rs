@@ -80,6 +80,14 @@ fn a_rollout_whose_new_endpoints_never_start_is_a_loss() {
 }
 
 #[test]
+fn the_surge_of_a_rolling_update_is_no_peak() {
+    let first = [(0, "rr", (2, 2)), (60, "rrn", (2, 2)), (65, "rrr", (3, 3))];
+    let second = [(67, "drrn", (2, 2)), (80, "-rrn", (2, 2)), (95, "-rrr", (3, 3)), (95, "-drr", (2, 2))];
+    Replica::default().check(&first).check(&second).check(&[(97, "-nrr", (2, 2)), (98, "--rn", (1, 2))]);
+    Replica::default().check(&first).check(&[(65, "drr", (2, 2))]).check(&second);
+}
+
+#[test]
 fn a_peak_is_forgotten_after_twenty_seconds_with_fewer_endpoints() {
     let steps = [(0, "rrrrrrrrr", (9, 9)), (1, "rrrrrr", (6, 6)), (10, "rrr", (3, 3))];
     for (seconds, expected) in [(20, 9), (21, 6), (30, 3)] {
