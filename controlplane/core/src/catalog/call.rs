@@ -188,8 +188,8 @@ pub fn resolve(dialed: &Query, service: &Arc<ServedService>, backends: &[Backend
     backends.iter().map(part).collect()
 }
 
-/// The stable backend of a split: of those with a ready pod anywhere, the one with most of the dialed Service's pods,
-/// or else the heaviest. Weights alone would not do, because a canary ends up with all of them.
+/// The stable backend of a split: of those with a ready pod anywhere, the one that is not named as a canary, or has most
+/// of the dialed Service's pods, or else the heaviest. A canary ends up with all of the weight, and may get most pods.
 fn stable<'a>(dialed: &ServedService, candidates: &'a [(ServicePort, u64, Served)]) -> Option<&'a ServicePort> {
     let present = |(backend, weight, served): &'a (ServicePort, u64, Served)| match served {
         Served::Present(served) => Some((backend, *weight, is_ready(served), local_pods(served))),
@@ -202,10 +202,11 @@ fn stable<'a>(dialed: &ServedService, candidates: &'a [(ServicePort, u64, Served
         has_pods(dialed) && (selected.is_empty() || candidates.iter().any(|(.., pods)| !pods.is_disjoint(&selected)));
     // A backend that has lost all of its local pods may still be the stable one.
     let comparable = candidates.iter().all(|(_, weight, _, pods)| *weight == 0 || !pods.is_empty());
-    let best = candidates.iter().min_by_key(|(_, weight, is_ready, pods)| {
+    let best = candidates.iter().min_by_key(|(backend, weight, is_ready, pods)| {
         let shared = pods.intersection(&selected).count();
         let is_foreign = related && !pods.is_empty() && shared == 0;
-        (!is_ready, is_foreign, Reverse(if comparable && *weight > 0 { shared } else { 0 }), Reverse(*weight))
+        let is_canary = ["-canary", "-preview"].iter().any(|suffix| backend.service.name().ends_with(suffix));
+        (!is_ready, is_foreign, *weight == 0, is_canary, Reverse(if comparable { shared } else { 0 }), Reverse(*weight))
     });
     best.map(|(backend, ..)| *backend)
 }

@@ -101,13 +101,22 @@ fn is_usable(entry: &PlannedLocality, stable: &Plan) -> bool {
             && matches!(it.because, Reason::Drained { .. } | Reason::DrainedButLast { .. } | Reason::Ramping { .. })
     };
     match entry.because {
-        _ if entry.unhealthy || entry.ready == 0 => false,
+        _ if entry.unhealthy || entry.ready == 0 || is_avoided(&entry.locality, stable) => false,
         // Its pods are ready but unreachable. In the client's own cluster, that must stay visible.
         Reason::NothingReady => entry.locality.cluster == stable.client.cluster,
         Reason::Drained { .. } if entry.share > 0.0 => true,
         Reason::Drained { .. } | Reason::DrainedButLast { .. } => in_use(stable).any(is_leaving),
         _ => true,
     }
+}
+
+/// Whether the stable backend has ready pods in `locality`, but has moved most calls to other zones of that cluster.
+fn is_avoided(locality: &Locality, stable: &Plan) -> bool {
+    let cluster: f64 = in_use(stable).filter(|it| it.locality.cluster == locality.cluster).map(|it| it.share).sum();
+    stable.priorities.iter().flatten().any(|it| {
+        let is_limited = matches!(it.because, Reason::Full { demand: None, .. } | Reason::NothingReady);
+        it.locality == *locality && it.ready > 0 && is_limited && it.share < cluster / 2.0
+    })
 }
 
 fn in_use(plan: &Plan) -> impl Iterator<Item = &PlannedLocality> {

@@ -1,9 +1,13 @@
 //! The plans of route backends.
 
+use portolan_topology::feedback::{Feedback, Limit};
 use portolan_topology::names::ServicePort;
+use portolan_topology::plan::Solution;
+use portolan_topology::service::EndpointCounts;
+use portolan_topology::view::{LocalityFacts, ServiceView};
 
 use super::world::{World, present, query, service, shown};
-use crate::catalog::call::{BackendRef, Call, Via, resolve};
+use crate::catalog::call::{BackendRef, Call, Via, follow, resolve};
 use crate::catalog::core::Key;
 use crate::catalog::served::NameScope;
 
@@ -72,6 +76,41 @@ fn a_canary_in_a_lost_zone_is_not_broken_alone() {
     let main: Zones<'_> = &[("e1", &["10.0.0.1:80"]), ("e2", &["10.0.0.2:80!"])];
     assert_eq!(canary(&mut world(main, &[("e2", &["10.0.1.1:80!"])])), ["0 e1/east-a 100% 10.0.0.1:80"]);
     assert_eq!(canary(&mut world(main, &[("e1", &["10.0.1.1:80!"])])), ["0 e1/east-a 0% 10.0.1.1:80!"]);
+}
+
+#[test]
+fn a_crashed_canary_with_more_pods_than_stable_keeps_failing() {
+    let mut world = world(&[("e1", &["10.0.0.1:80"])], &[]);
+    world.local("cart.shop", &[("e1", &["10.0.0.1:80", "10.0.1.1:80!", "10.0.1.2:80!"])]);
+    world.local("cart-canary.shop", &[("e1", &["10.0.1.1:80!", "10.0.1.2:80!"])]);
+    world.remote("west-a", "cart-canary.shop", &[("w1", &["10.2.1.1:80"])]);
+    assert_eq!(canary_named(&mut world, "cart-canary.shop"), ["0 e1/east-a 0% 10.0.1.1:80! 10.0.1.2:80!"]);
+}
+
+#[test]
+fn a_canary_leaves_the_zone_that_the_stable_backend_avoids() {
+    let main: Zones<'_> = &[("e1", &["10.0.0.1:80"]), ("e2", &["10.0.0.2:80"])];
+    let both: Zones<'_> = &[("e1", &["10.0.1.1:80"]), ("e2", &["10.0.1.2:80"])];
+    for limit in [Limit::Unreachable, Limit::Degraded { share: 0.005 }] {
+        for (next, expected) in [(both, "10.0.1.2:80"), (&both[..1], "10.0.0.2:80")] {
+            let mut world = world(main, next);
+            let [stable, own] = ["main.shop", "next.shop"].map(|it| {
+                let answer = world.watch(query(it, "e1/east-a")).borrow().clone();
+                present(&answer)
+            });
+            let (mut feedback, client) = (Feedback::default(), stable.plan.client.clone());
+            feedback.limits.insert(client.clone(), [(client.clone(), limit)].into());
+            let counts = |endpoints: &[_]| LocalityFacts { endpoints: EndpointCounts::of(endpoints), ..<_>::default() };
+            let localities = stable.endpoints.iter().map(|(at, endpoints)| (at.clone(), counts(endpoints))).collect();
+            let service = service("main.shop");
+            let view = ServiceView { service, localities, demand: <_>::default(), liveness: <_>::default() };
+            let plan = Solution::new(&view, &world.inputs.topology, &stable.policy, &feedback).plan(&client);
+            let (plan, borrowed) = follow(&plan, &own.plan.to_plan(), &own.policy);
+            let largest = plan.priorities[0].iter().find(|it| it.share > 0.99).expect("one zone takes the calls");
+            let owner = if borrowed.contains(&largest.locality) { &stable } else { &own };
+            assert_eq!(owner.endpoints[&largest.locality][0].address.to_string(), expected, "{limit:?}");
+        }
+    }
 }
 
 #[test]
