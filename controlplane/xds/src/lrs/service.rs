@@ -52,7 +52,7 @@ const MAX_METRIC_NAME: usize = 200;
 /// The metric in which Portolan's client reports how many of a locality's requests repeat an earlier attempt.
 const REPEATS: &str = "portolan.repeats";
 /// No client makes more calls per second, or has more in progress.
-const MAX_RATE: f64 = 10_000_000.0;
+const MAX_RATE: f64 = 1_000_000.0;
 /// No report covers more time.
 const MAX_INTERVAL: Duration = Duration::from_secs(366 * 24 * 3600);
 /// ORCA allows a utilization above 1, but not this far.
@@ -112,9 +112,11 @@ impl LoadReports {
 
     fn client(&self, node: &Node, principal: &Principal, account: Account) -> Client {
         let identity = Identity::of(principal, self.topology.borrow().name.as_str(), &self.settings.options);
+        let name = format!("{} at {}", String::from_iter(node.id.chars().take(200)), identity.name);
         let caller = self.feed.as_ref().map(|feed| feed.caller(node, identity));
         let metered = self.drains.as_ref().map(|drains| drains.stream(node));
         Client {
+            unlogged_name: Some(name.into()),
             metered,
             open_calls: (ClientClass::of(node) == ClientClass::GrpcJs).then(|| OpenCalls::new(account.clone())),
             is_network_gateway: metadata(node, ADDRESS_KEY).is_some(),
@@ -142,11 +144,8 @@ impl LoadReports {
         let Some(source) = client.node_locality.locality(&topology, &self.cluster, &self.settings.zones) else {
             return;
         };
-        client.reporter.take(
-            &source,
-            &topology,
-            request.map(|request| self.read(request, &source, client.is_network_gateway, &topology)),
-        );
+        let calls = request.map(|request| self.read(request, &source, client, &topology));
+        client.reporter.take(&source, &topology, calls);
     }
 
     /// The valid parts of `request`.
@@ -154,9 +153,15 @@ impl LoadReports {
         &self,
         request: &LoadStatsRequest,
         source: &Locality,
-        is_network_gateway: bool,
+        client: &mut Client,
         topology: &Topology,
     ) -> Vec<Calls> {
+        let mut reject = |stats: &ClusterStats| {
+            self.store.count_invalid();
+            if let Some(client) = client.unlogged_name.take() {
+                tracing::warn!(?client, cluster = ?stats.cluster_name, "ignoring load reports with impossible figures");
+            }
+        };
         let known = LazyCell::new(|| (self.known)());
         let mut valid = Vec::new();
         for stats in request.cluster_stats.iter().filter(|it| !is_own(Kind::Cds, &it.cluster_name)) {
@@ -165,17 +170,17 @@ impl LoadReports {
                 continue;
             };
             let dialed = split_route(&stats.cluster_name).map(|(_, routed)| routed.dialed);
-            let forwarded = is_network_gateway && name.scope == NameScope::Cluster;
+            let forwarded = client.is_network_gateway && name.scope == NameScope::Cluster;
             let source = &*source_of(source, forwarded);
             let dropped = stats.total_dropped_requests;
             let Some(interval) = interval(stats).filter(|interval| is_possible(dropped, *interval)) else {
-                self.store.count_invalid();
+                reject(stats);
                 continue;
             };
             let (mut reports, mut localities) = (Vec::new(), BTreeMap::<_, Merged>::new());
             for upstream in &stats.upstream_locality_stats {
                 let Some(report) = of_locality(upstream, interval) else {
-                    self.store.count_invalid();
+                    reject(stats);
                     continue;
                 };
                 let key = upstream.locality.as_ref().and_then(|proto| locality(proto, topology)).map(|upstream| {
@@ -191,7 +196,7 @@ impl LoadReports {
                 for endpoint in &upstream.upstream_endpoint_stats {
                     match (address(endpoint), of_endpoint(endpoint, interval)) {
                         (None, _) => self.store.drop_one(),
-                        (_, None) => self.store.count_invalid(),
+                        (_, None) => reject(stats),
                         (endpoint, Some(report)) => reports.push((LoadKey { endpoint, ..key.clone() }, report)),
                     }
                 }
@@ -213,6 +218,8 @@ impl LoadReports {
 
 /// The client of one stream.
 struct Client {
+    /// Its node and identity, until an invalid report has been logged.
+    unlogged_name: Option<Box<str>>,
     is_network_gateway: bool,
     metered: Option<MeteredStream>,
     open_calls: Option<OpenCalls>,

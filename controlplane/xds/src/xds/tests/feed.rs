@@ -128,7 +128,7 @@ async fn calls_that_a_gateway_forwards_from_other_networks_are_not_demand_again(
 async fn absurd_reports_are_ignored_and_counted() {
     let (plane, _ads, _) = Plane::serving(Kind::Eds).await;
     let reports = Reports::open(&plane, node("", "a")).await;
-    let spoilers: [fn(&mut ClusterStats); 12] = [
+    let spoilers: [fn(&mut ClusterStats); 13] = [
         |it| it.load_report_interval = Some(ProtoDuration { seconds: 0, nanos: 0 }),
         |it| it.load_report_interval = Some(ProtoDuration { seconds: -1, nanos: 0 }),
         |it| it.load_report_interval = Some(ProtoDuration { seconds: 1, nanos: -1 }),
@@ -136,6 +136,7 @@ async fn absurd_reports_are_ignored_and_counted() {
         |it| it.load_report_interval = Some(ProtoDuration { seconds: i64::MAX, nanos: 0 }),
         |it| it.total_dropped_requests = u64::MAX,
         |it| it.upstream_locality_stats[0].total_issued_requests = u64::MAX,
+        |it| it.upstream_locality_stats[0].total_issued_requests = 5_000_000,
         |it| it.upstream_locality_stats[0].total_error_requests = 1 << 40,
         |it| it.upstream_locality_stats[0].total_requests_in_progress = u64::MAX,
         |it| it.upstream_locality_stats[0].cpu_utilization = cpu(f64::NAN),
