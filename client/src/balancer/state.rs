@@ -65,6 +65,7 @@ pub(super) struct State<T> {
     /// Whether a connected endpoint might be ejected. Avoids scanning thousands of down endpoints on every report.
     has_ejected: bool,
     outage: health::Outage,
+    trouble: health::Trouble,
     /// Replaced snapshots that picks still read. Kept so that no pick has to free the tables of ten thousand endpoints.
     retired: Vec<Arc<Snapshot<T>>>,
 }
@@ -139,6 +140,7 @@ impl<T: Default> State<T> {
             uncompared: Duration::ZERO,
             has_ejected: false,
             outage: health::Outage::default(),
+            trouble: health::Trouble::default(),
             retired: Vec::new(),
         }
     }
@@ -325,10 +327,21 @@ impl<T> State<T> {
             let locality = &mut self.localities[at];
             if locality.is_usable() {
                 calls += own;
+                match locality.past.presence {
+                    Presence::Returning { .. } => self.trouble.returning += own,
+                    _ => self.trouble.settled += own,
+                }
                 locality.past.ejected &= locality.past.presence != Presence::Whole;
             } else if was_usable {
                 locality.past.ejected = true;
                 self.outage.locality_ejected(own);
+            }
+        }
+        if self.trouble.ends_failback() {
+            for past in self.localities.iter_mut().map(|locality| &mut locality.past) {
+                if matches!(past.presence, Presence::Returning { .. }) {
+                    (past.presence, changed) = (Presence::Whole, true);
+                }
             }
         }
         // With success-rate comparison off, the thresholds are absolute: do not compare localities either.

@@ -539,3 +539,15 @@ async fn failover_resumes_after_an_outage_everywhere() {
         assert!(succeeded > 0.97, "after {healthy} healthy seconds: {succeeded}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_hold_down_ends_when_the_localities_in_use_fail() {
+    for seed in 0..5 {
+        let mut caller = Caller::new(seed).await;
+        caller.call(3, |locality| if locality == 1 { 1.0 } else { 0.3 }).await;
+        let elsewhere = |locality| if locality == 1 { 0.0 } else { 0.3 };
+        caller.call(12, elsewhere).await;
+        let (_, succeeded) = caller.call(30, elsewhere).await;
+        assert!(succeeded > 0.97, "seed {seed}: {succeeded}");
+    }
+}

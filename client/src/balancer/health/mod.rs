@@ -6,6 +6,7 @@
 mod newcomers;
 mod outage;
 mod outlier;
+mod trouble;
 mod vitals;
 mod warmup;
 
@@ -16,6 +17,7 @@ use tokio::time::Instant;
 pub(super) use self::newcomers::Newcomers;
 pub(super) use self::outage::Outage;
 pub(super) use self::outlier::{Member, evaluate};
+pub(super) use self::trouble::Trouble;
 pub(super) use self::vitals::{Counts, Interval, Vitals};
 
 use super::Admission;
