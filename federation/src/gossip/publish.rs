@@ -291,8 +291,9 @@ impl Publisher {
     /// age is not republished as time passes: receivers keep counting.
     fn aged(&mut self, key: &Key, before: Option<&Body>, now: Option<&Body>, at: Instant) -> Option<Body> {
         let ready = |body: Option<&Body>| matches!(body, Some(Body::Counts(counts)) if counts.ready > 0);
+        let is_terminating = matches!(now, Some(Body::Counts(counts)) if counts.draining == counts.total);
         match (ready(before), ready(now)) {
-            _ if now.is_none() => drop(self.lost.remove(key)),
+            _ if now.is_none() || is_terminating => drop(self.lost.remove(key)),
             (true, false) => drop(self.lost.insert(key.clone(), None)),
             (false, true) => {
                 if let Some(back) = self.lost.get_mut(key) {
@@ -514,6 +515,15 @@ mod tests {
             });
             assert_eq!(ages, expected, "after {seconds} s");
         }
+    }
+
+    #[test]
+    fn a_locality_whose_endpoints_all_terminated_is_not_recovering() {
+        let mut publisher = Publisher::new(proto::Publisher { epoch: 1, incarnation: 1 });
+        let counts = |ready, draining| Body::Counts(proto::Counts { total: 2, ready, draining, ..<_>::default() });
+        let (key, now) = (Key::Counts("turn.media".parse().unwrap(), None), Instant::now());
+        publisher.aged(&key, Some(&counts(2, 0)), Some(&counts(0, 2)), now);
+        assert_eq!(publisher.aged(&key, Some(&counts(0, 2)), Some(&counts(2, 0)), now), Some(counts(2, 0)));
     }
 
     #[test]

@@ -99,7 +99,7 @@ pub(super) fn drain_at<'a>(policy: &'a EffectivePolicy, place: &Locality) -> Opt
 }
 
 /// The fraction of a locality's weight that is warm. It is never 0, so a cold locality does not look failed.
-fn warm(weight: f64, cold: f64) -> f64 {
+pub(super) fn warm(weight: f64, cold: f64) -> f64 {
     if weight > 0.0 && cold > 0.0 { (1.0 - cold / weight).max(COLDEST) } else { 1.0 }
 }
 

@@ -105,6 +105,8 @@ pub(super) struct Sight<'a> {
     pub(super) served: f64,
     /// Whether any of its endpoints takes traffic.
     pub(super) ready: bool,
+    /// Whether it has no endpoints on purpose: policy excludes it, or they are removed, terminating or just added.
+    pub(super) emptied: bool,
     /// Whether it is absent from the served plan.
     pub(super) new: bool,
     /// Whether it lost endpoints that cost it share.
@@ -150,7 +152,9 @@ impl History {
 
     /// Updates the history with a new observation.
     pub(super) fn see(&mut self, sight: &Sight<'_>, failback: Failback, now: Duration) {
-        if sight.ready && !sight.worse {
+        if sight.emptied && !matches!(self.recovery, Some(Recovery::Down { .. } | Recovery::Held { .. })) {
+            self.recovery = None;
+        } else if sight.ready && !sight.worse {
             self.see_healthy(sight, failback, now);
         } else {
             self.see_lost(now);

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::blend::{Part, blend};
 use super::compose::compose;
-use super::destinations::drain_at;
+use super::destinations::{drain_at, warm};
 use super::history::{History, Sight};
 use super::hold_down::{Candidate, Release, release};
 use super::limits::limits_of;
@@ -155,6 +155,8 @@ struct Spot<'a> {
     /// The number of ready endpoints, and (`not_terminating`) of those that are not terminating.
     ready: f64,
     not_terminating: f64,
+    /// The fraction of the ready endpoints' weight that is warm.
+    warm: f64,
     /// The drains whose scope includes it.
     drains: Vec<&'a ActiveDrain>,
     /// Of those, the drain in effect in each of its drained zones. Only a cluster behind gateways has several.
@@ -283,6 +285,10 @@ impl<'a> Pacer<'a> {
                 recovering: serving.map(|(_, facts)| facts.recovering).min().flatten(),
                 ready: sum(|counts| counts.ready),
                 not_terminating: sum(EndpointCounts::not_terminating),
+                warm: warm(
+                    within.iter().map(|(_, facts)| facts.endpoints.ready_weight as f64).sum(),
+                    within.iter().map(|(_, facts)| facts.cold_weight).sum(),
+                ),
                 drains: policy.drains.iter().filter(reaches).collect(),
                 in_force: within.iter().filter_map(|(place, _)| drain_at(policy, place)).cloned().collect(),
                 stale: view.liveness_of(&locality.cluster) == Liveness::Stale,
@@ -397,6 +403,12 @@ impl<'a> Pacer<'a> {
         Sight {
             served,
             ready: !spot.lost_all(),
+            emptied: spot.after.is_none_or(|(_, place)| {
+                let is_starting = spot.before.is_none_or(|it| it.ready == 0) && !self.starting();
+                spot.lost_all()
+                    && place.because != Reason::ClusterFailed
+                    && (spot.not_terminating == 0.0 || is_starting)
+            }),
             new: spot.before.is_none(),
             worse: has_more_to_lose
                 && !spot.is_capped()
@@ -413,6 +425,16 @@ impl<'a> Pacer<'a> {
         }
     }
 
+    /// The largest share of a locality whose first endpoints are warming up, as long as the rest of its region serves.
+    fn warm_up(&self, spot: &Spot<'_>) -> Option<f64> {
+        let (_, place) = spot.after.filter(|_| spot.warm < 1.0 && !self.starting())?;
+        let is_first = spot.before.is_none_or(|it| it.ready == 0 || matches!(it.because, Reason::Ramping { .. }));
+        let mut serving = self.spots.iter().filter(|(_, spot)| spot.share() > 0.0);
+        let can_wait =
+            serving.all(|(at, spot)| at.region == place.locality.region && spot.cap() > 0.0 && !spot.lost_all());
+        (is_first && can_wait).then(|| spot.warm.max(spot.share()))
+    }
+
     fn part(&self, spot: &Spot<'_>, after: (usize, &PlannedLocality), history: Option<&History>) -> Part {
         let (priority, place) = after;
         let served = self.counts_as_served(spot);
@@ -427,7 +449,7 @@ impl<'a> Pacer<'a> {
         Part {
             to: place.share,
             keeps: spot.keeps().min(served).min(spot.cap()),
-            ceiling: recovery.into_iter().chain(stale).reduce(f64::min),
+            ceiling: recovery.into_iter().chain(stale).chain(self.warm_up(spot)).reduce(f64::min),
             floor: floor.map(|floor| floor.min(spot.cap())),
             steps_in: room.then(|| (priority, f64::from(place.weight.get()))),
             others: stale.is_some() || self.starting(),
@@ -510,6 +532,9 @@ impl<'a> Pacer<'a> {
             Some(from) if less || more => Reason::Ramping { from, to: place.share },
             _ if less && held => Reason::HeldDown,
             _ if less && self.spots.get(&place.locality).is_some_and(|spot| spot.stale) => Reason::ClusterStale,
+            _ if less && self.spots.get(&place.locality).is_some_and(|spot| self.warm_up(spot).is_some()) => {
+                Reason::Ramping { from: 0.0, to: place.share }
+            }
             _ if more && place.share == 0.0 => Reason::TakesExcess,
             _ => place.because.clone(),
         }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::world::{EUROPE, NEXT, WEST, World, ZONE, cluster, failover, find};
+use super::world::{EUROPE, NEXT, WEST, World, ZONE, cluster, failover, find, locality};
 use crate::plan::{Paced, Plan, Reason, pace_with};
 use crate::policy::{Failback, WeightedCluster};
 use crate::view::Liveness;
@@ -542,6 +542,60 @@ fn what_was_never_lost_needs_no_ramp() {
     let mut run = Run::new(run.world);
     run.check(&[(NEXT, 1.0)]);
     run.world.endpoints(ZONE, 3, 3);
+    run.pace();
+    run.check(&[(ZONE, 1.0)]);
+}
+
+#[test]
+fn what_was_emptied_or_excluded_on_purpose_returns_at_once() {
+    let remove = |world: &mut World| drop(world.view.localities.remove(&locality(ZONE)));
+    let terminate = |world: &mut World| _ = world.endpoints(ZONE, 0, 10).leaving(ZONE, 10);
+    let start = |world: &mut World| _ = world.endpoints(ZONE, 0, 10);
+    let exclude = |world: &mut World| world.policy.locality.allowed_regions = Some(vec!["us-west".parse().unwrap()]);
+    let cases: [(&[&dyn Fn(&mut World)], f64); 5] = [
+        (&[&remove], 1.0),
+        (&[&terminate], 1.0),
+        (&[&terminate, &remove, &start], 1.0),
+        (&[&exclude], 1.0),
+        // Endpoints that failed before they were removed are held down.
+        (&[&start, &remove], 0.0),
+    ];
+    for (steps, share) in cases {
+        let mut run = Run::new(World::new());
+        let before = run.world.clone();
+        for step in steps {
+            step(&mut run.world);
+            run.pace();
+            run.wait(3.0);
+        }
+        run.world = before;
+        run.pace();
+        run.check(&[(ZONE, share)]);
+    }
+}
+
+#[test]
+fn the_first_endpoint_of_a_zone_warms_up_while_the_region_serves() {
+    let without_zone = || {
+        let mut world = World::new();
+        world.view.localities.remove(&locality(ZONE));
+        Run::new(world)
+    };
+    let mut run = without_zone();
+    for warm in [0.1, 0.5, 1.0] {
+        run.world.endpoints(ZONE, 1, 1).cold(ZONE, 1.0 - warm);
+        run.wait(3.0);
+        run.check(&[(ZONE, warm), (NEXT, 1.0 - warm)]);
+    }
+    // More cold endpoints take nothing from it.
+    run.world.endpoints(ZONE, 9, 9).cold(ZONE, 7.2);
+    run.wait(3.0);
+    run.check(&[(ZONE, 1.0)]);
+    // Warm-up keeps no calls in another region.
+    let mut run = without_zone();
+    run.world.endpoints(ZONE, 1, 1).cold(ZONE, 0.9);
+    run.pace();
+    run.world.endpoints(NEXT, 0, 10);
     run.pace();
     run.check(&[(ZONE, 1.0)]);
 }
