@@ -40,9 +40,14 @@ pub enum Limit {
         /// A fraction from 0 to 1.
         share: f64,
     },
+    /// Like [`Limit::Degraded`], while the source's whole region fails nearly every call. The rest may go to any region.
+    Failing {
+        /// A fraction from 0 to 1.
+        share: f64,
+    },
 }
 
-/// Earlier releases know only these two states, and read a recovering path as degraded.
+/// Earlier releases know only these two states, and read a recovering or failing path as degraded.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", tag = "state")]
 enum EncodedLimit {
@@ -51,6 +56,8 @@ enum EncodedLimit {
         share: f64,
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         recovering: bool,
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        failing: bool,
     },
 }
 
@@ -58,8 +65,9 @@ impl From<EncodedLimit> for Limit {
     fn from(encoded: EncodedLimit) -> Self {
         match encoded {
             EncodedLimit::Unreachable => Self::Unreachable,
-            EncodedLimit::Degraded { share, recovering: false } => Self::Degraded { share },
-            EncodedLimit::Degraded { share, recovering: true } => Self::Recovering { share },
+            EncodedLimit::Degraded { share, recovering: true, .. } => Self::Recovering { share },
+            EncodedLimit::Degraded { share, failing: true, .. } => Self::Failing { share },
+            EncodedLimit::Degraded { share, .. } => Self::Degraded { share },
         }
     }
 }
@@ -68,8 +76,9 @@ impl From<Limit> for EncodedLimit {
     fn from(limit: Limit) -> Self {
         match limit {
             Limit::Unreachable => Self::Unreachable,
-            Limit::Degraded { share } => Self::Degraded { share, recovering: false },
-            Limit::Recovering { share } => Self::Degraded { share, recovering: true },
+            Limit::Degraded { share } => Self::Degraded { share, recovering: false, failing: false },
+            Limit::Recovering { share } => Self::Degraded { share, recovering: true, failing: false },
+            Limit::Failing { share } => Self::Degraded { share, recovering: false, failing: true },
         }
     }
 }
@@ -80,7 +89,7 @@ impl Limit {
     pub fn share(self) -> f64 {
         match self {
             Self::Unreachable => 0.0,
-            Self::Degraded { share } | Self::Recovering { share } => share,
+            Self::Degraded { share } | Self::Recovering { share } | Self::Failing { share } => share,
         }
     }
 }

@@ -1,26 +1,32 @@
-//! What one destination's endpoints can carry: learned from overload, or from the utilization that they report.
+//! What one destination's endpoints can carry: proven by calls, learned from overload, or derived from their utilization.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::STEP;
+use super::counts::Counts;
 use super::endpoints::Generation;
 use super::model::{Destination, Sample};
 use super::parameters::P;
-use super::slots::{SECOND, SLOTS, Slot, Slots};
 use super::stored::{Stored, is_default};
 use crate::feedback::{CapacitySource, Estimate};
 
-/// A rate is sustained if it holds for this many slots.
-const SUSTAINED: usize = 2 * SECOND;
-/// A rate is carried without trouble if it holds for this many slots.
-const CARRIED: usize = 5 * SECOND;
+/// A load is proven once it has been carried for this long without trouble. Displaced calls need a whole window.
+const CARRIED: Duration = Duration::from_secs(5);
+/// The factor by which load must exceed what is proven before overload is the likely cause of a symptom.
+const UNPROVEN: f64 = 1.2;
 /// Successes collapse in deep overload, so one overload lowers the estimate to no less than this fraction.
 const LARGEST_FALL: f64 = 0.7;
+/// The time in which a learned capacity doubles: after one overload, and after more. Each costs a few seconds of queueing.
+const DOUBLING: (Duration, Duration) = (Duration::from_secs(240), Duration::from_secs(2400));
 const EXPIRY: Duration = Duration::from_secs(3600);
-/// Reported utilization is smoothed over this many seconds: it lags behind the load.
-const SMOOTHING: f64 = 5.0;
+/// The time constant of the success rate.
+const SUSTAINED: Duration = Duration::from_millis(1500);
+/// The time constant of reported utilization, which lags behind the load.
+const SMOOTHING: Duration = Duration::from_secs(5);
+/// Below this utilization no error is due to load.
+const SATURATED: f64 = 0.95;
 /// Lower utilization is mostly idle overhead.
 const LEAST_UTILIZATION: f64 = 0.15;
 /// The least number of calls, within the smoothing time, from which utilization is believed.
@@ -30,212 +36,122 @@ const REPORT_EXPIRY: Duration = Duration::from_secs(120);
 /// An estimate is published again when it has changed by this fraction.
 const DEAD_BAND: f64 = 0.05;
 
-/// The capacity of one destination, from the calls of all of this cluster's clients.
+/// The capacity of one destination, from the calls of all of this cluster's clients. Rates are per second and endpoint.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Capacity {
     pub(super) estimate: Option<Estimate>,
-    learned: Option<Measured>,
-    /// Whether the learned figure is only a rate that was carried, and was not seen to be the limit.
+    learned: Option<Learned>,
+    /// Whether the learned figure rests on one overload.
     #[serde(rename = "collapsed")]
     provisional: bool,
-    /// When utilization last gave a capacity.
-    #[serde(default, skip_serializing_if = "is_default")]
-    reported_at: Duration,
-    /// The reports since the last step.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pending: Slot,
-    /// With the number of the newest.
-    #[serde(default, skip_serializing_if = "is_default")]
-    slots: (Slots, u64),
-    /// The highest success rate per endpoint that was carried without trouble.
-    #[serde(default, skip_serializing_if = "is_default")]
-    proven: Option<Measured>,
-    /// Moving averages of successes per endpoint, of utilization, and of the calls that reported it.
-    #[serde(default, skip_serializing_if = "is_default")]
-    smoothed: [f64; 3],
+    #[serde(skip_serializing_if = "is_default")]
+    measured: Measured,
 }
 
-/// Whether overload can explain a destination's trouble.
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Pressure {
-    /// Whether its load has lately been near the highest that it carried.
-    pub(super) near_peak: bool,
-    /// Whether that load was also more than it is known to carry.
-    pub(super) unproven: bool,
-    /// Whether a learned capacity says that it is too much.
-    pub(super) predicted: bool,
-    /// Its load in the last second, as a fraction of the most that it has served.
-    pub(super) latest: f64,
-    /// The fraction of that load that it served, if it seems to have been at its limit.
-    pub(super) fits: Option<f64>,
-}
-
-/// Calls per second and endpoint.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-struct Measured {
+struct Learned {
     per_endpoint: f64,
     at: Duration,
     generation: Generation,
 }
 
+/// What does not survive a restart. A time beside a rate says since when that holds.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+struct Measured {
+    at: Duration,
+    /// The endpoints' weight, and when that last fell.
+    weight: (f64, Duration),
+    load: f64,
+    displaced: f64,
+    /// The least load in each part of the time that a proof takes, newest first, and when the newest began.
+    carried: ([f32; 5], Duration),
+    proven: (f64, Duration),
+    /// The calls served, their moving average, and its recent maximum.
+    latest: f64,
+    served: f64,
+    best: (f64, Duration),
+    /// The calls that have reported utilization since the last step, and its sum over them.
+    pending: (f64, f64),
+    /// Moving averages of the calls served and of utilization, and when they were updated.
+    reported: (f64, f64, Duration),
+}
+
+/// What this cluster's sources send to one destination.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Inflow {
+    /// Calls per second: by their shares, the part of those that limits have moved there, and as reported.
+    pub(super) planned: f64,
+    pub(super) displaced: f64,
+    pub(super) calls: Counts,
+    /// The service's usual error ratio: answers such as NOT_FOUND are served calls too.
+    pub(super) usual_errors: f64,
+    /// Whether some path to it is not healthy.
+    pub(super) troubled: bool,
+    /// Whether an overload has just ended at a lower share.
+    pub(super) relieved: bool,
+}
+
 impl Stored for Capacity {
     fn stored(&self) -> Self {
-        Self {
-            estimate: self.estimate,
-            learned: self.learned.clone(),
-            provisional: self.provisional,
-            ..Self::default()
-        }
+        Self { measured: Measured::default(), ..self.clone() }
     }
 }
 
 impl Capacity {
     pub(super) fn record(&mut self, sample: &Sample) {
-        // A client that could not report for a while sends all of it at once.
-        let seconds = sample.interval.as_secs_f64().max(1.0);
-        let (issued, succeeded) = (sample.issued as f64 / seconds, sample.succeeded as f64 / seconds);
-        let utilization = sample.utilization.filter(|it| it.is_finite() && *it >= 0.0);
-        let (reporting, utilization) = utilization.map_or((0.0, 0.0), |it| (succeeded, succeeded * it));
-        self.pending.add(&Slot {
-            issued,
-            succeeded,
-            failed: sample.failed as f64 / seconds,
-            reporting,
-            utilization,
-            ..Slot::default()
-        });
+        if let Some(utilization) = sample.utilization.filter(|it| it.is_finite() && *it >= 0.0) {
+            let (calls, sum) = &mut self.measured.pending;
+            (*calls, *sum) = (*calls + sample.succeeded as f64, *sum + sample.succeeded as f64 * utilization);
+        }
     }
 
-    /// `troubled`: some path to the destination is not healthy. `relieved`: one did better when its load was reduced.
-    pub(super) fn step(
-        &mut self,
-        destination: &Destination,
-        usual_errors: f64,
-        troubled: bool,
-        relieved: bool,
-        now: Duration,
-    ) {
-        let pending = std::mem::take(&mut self.pending);
-        let number = slot_number(now);
-        let previous = std::mem::replace(&mut self.slots.1, number);
-        let new = number.saturating_sub(previous).min(if self.slots.0.is_empty() { 1 } else { SLOTS as u64 }) as usize;
-        let unused = pending == Slot::default() && self.slots.0.newest_first().all(|slot| slot.issued == 0.0);
-        if destination.weight <= 0.0 || (unused && self.estimate.is_none()) {
-            self.slots.0 = Slots::default();
+    pub(super) fn step(&mut self, destination: &Destination, inflow: Inflow, now: Duration) {
+        let (reporting, utilization) = std::mem::take(&mut self.measured.pending);
+        if destination.weight <= 0.0 {
+            self.measured = Measured { at: now, ..Measured::default() };
             return;
         }
-        let slots = &mut self.slots.0;
-        let empty = Slot {
-            remote: destination.remote_load,
-            weight: destination.weight,
-            usual_errors,
-            troubled,
-            ..Slot::default()
+        // Other clusters' calls are taken to fare like ours.
+        let served = |usual_errors: f64| {
+            let served = (inflow.calls.succeeded() / (1.0 - usual_errors.min(0.95))).min(inflow.calls.finished);
+            let ratio = if inflow.calls.issued > 0.0 { (served / inflow.calls.issued).min(1.0) } else { 1.0 };
+            (served + destination.remote_load * ratio) / destination.weight
         };
-        (0..new).for_each(|_| slots.push(empty));
-        if pending != Slot::default() {
-            slots.add(&pending, SECOND);
-        }
-        for measured in [&mut self.learned, &mut self.proven] {
-            measured.take_if(|it| now > it.at + EXPIRY || it.generation.is_replaced_by(&destination.endpoints));
-        }
-        if number / SECOND as u64 != previous / SECOND as u64 {
-            self.prove(destination, now);
-        }
-        if relieved && self.peak(Slot::served) > 0.0 {
+        self.measured.step(destination, &inflow, served(inflow.usual_errors), now);
+        self.learned.take_if(|it| now > it.at + EXPIRY || it.generation.is_replaced_by(&destination.endpoints));
+        if inflow.relieved && self.measured.best.0 > 0.0 {
             self.learn(destination, now);
         }
         let learned = self.learned.as_ref().map(|learned| {
-            let doubling = if self.provisional { P.doubling.0 } else { P.doubling.1 };
-            let risen =
-                learned.per_endpoint * (1.0 + now.saturating_sub(learned.at).div_duration_f64(doubling).powi(2));
-            Estimate::new(risen.max(self.proven.as_ref().map_or(0.0, |it| it.per_endpoint)), CapacitySource::Learned)
+            let doubling = if self.provisional { DOUBLING.0 } else { DOUBLING.1 };
+            let risen = 1.0 + now.saturating_sub(learned.at).div_duration_f64(doubling).powi(2);
+            Estimate::new((learned.per_endpoint * risen).max(self.proven()), CapacitySource::Learned)
         });
-        let reported = self.by_utilization(new, now);
+        let (rate, level, at) = &mut self.measured.reported;
+        let mut reported =
+            self.estimate.filter(|it| it.source == CapacitySource::Reported && now < *at + REPORT_EXPIRY);
+        if reporting > 0.0 {
+            let weight = now.saturating_sub(*at).min(SUSTAINED).div_duration_f64(SMOOTHING);
+            let newest = utilization / reporting;
+            *rate += (served(if newest < SATURATED { 1.0 } else { inflow.usual_errors }) - *rate) * weight;
+            (*level, *at) = (*level + (newest - *level) * weight, now);
+            let is_believed =
+                *level >= LEAST_UTILIZATION && *rate * destination.weight * SMOOTHING.as_secs_f64() >= LEAST_CALLS;
+            reported = is_believed.then(|| Estimate::new(*rate / *level, CapacitySource::Reported)).or(reported);
+        }
         self.publish(learned.into_iter().chain(reported).min_by(|a, b| a.per_endpoint.total_cmp(&b.per_endpoint)));
     }
 
-    /// The complete slots, newest first.
-    fn complete(&self) -> impl Iterator<Item = Slot> {
-        self.slots.0.newest_first().skip(SECOND - 1)
-    }
-
-    fn prove(&mut self, destination: &Destination, now: Duration) {
-        if self.complete().take(CARRIED).filter(|slot| !slot.troubled).count() < CARRIED {
-            return;
-        }
-        let per_endpoint = self.complete().take(CARRIED).map(|slot| slot.served()).sum::<f64>() / CARRIED as f64;
-        if self.proven.as_ref().is_none_or(|it| per_endpoint >= it.per_endpoint) {
-            self.proven = Some(Measured { per_endpoint, at: now, generation: Generation::of(&destination.endpoints) });
-        }
-    }
-
-    /// The highest sustained value of `of`. Just after endpoints come or go, reports still count the calls of the old ones.
-    fn peak(&self, of: impl Fn(&Slot) -> f64) -> f64 {
-        let slots: Vec<Slot> = self.complete().collect();
-        let steady =
-            slots.windows(SUSTAINED + SECOND).filter(|slots| slots[slots.len() - 1].weight < 1.5 * slots[0].weight);
-        steady.map(|slots| slots[..SUSTAINED].iter().map(&of).sum::<f64>()).fold(0.0, f64::max) / SUSTAINED as f64
-    }
-
-    /// How its recent load compares with what it, and `all` of the service's destinations, are known to carry. A path that
-    /// flaps also fails and recovers in turn, but at a load that it has carried before. `offered` is one source's calls per
-    /// second, which may be too recent to show in the slots. It is too high just after a report.
-    pub(super) fn pressure<'a>(&self, offered: f64, all: impl Iterator<Item = &'a Self>) -> Pressure {
-        let Some(Slot { weight, remote, .. }) = self.slots.0.newest_first().next() else {
-            return Pressure::default();
-        };
-        let proven = |capacity: &Self| capacity.proven.as_ref().map_or(0.0, |it| it.per_endpoint);
-        let (load, served) =
-            (self.peak(Slot::load).max((offered / P.unproven_load + remote) / weight), self.peak(Slot::served));
-        // The peak of a steady load is about two standard deviations above its mean.
-        let chance = 2.0 * deviation(load, weight);
-        let near_peak = load * P.unproven_load >= proven(self) && 2.0 * load >= all.map(proven).fold(0.0, f64::max);
-        let predicted = near_peak && self.learned.as_ref().is_some_and(|it| load * P.unproven_load >= it.per_endpoint);
-        let unproven = predicted || (near_peak && load - chance >= P.unproven_load * proven(self));
-        let fits = (predicted || (unproven && served < load - chance)).then_some((served / load).min(1.0));
-        let latest = self.complete().take(SECOND).map(|slot| slot.load()).sum::<f64>() / SECOND as f64 / served;
-        Pressure { near_peak, unproven, predicted, latest, fits }
-    }
-
     fn learn(&mut self, destination: &Destination, now: Duration) {
-        let least = self.learned.as_ref().map_or(0.0, |learned| learned.per_endpoint * LARGEST_FALL);
-        let served = self.peak(Slot::served);
-        let saturated =
-            self.peak(|slot| if slot.load() >= P.unproven_load * slot.served() { slot.served() } else { 0.0 });
+        // The peak of a steady rate is about one standard deviation above its mean.
+        let best = self.measured.best.0;
+        let best = (best - (best / destination.weight / 2.0).sqrt()).max(best / 2.0);
+        let per_endpoint = best.max(self.learned.as_ref().map_or(0.0, |it| it.per_endpoint * LARGEST_FALL));
         // Several sources may be relieved of the same overload, which confirms nothing.
-        let is_first = self.learned.as_ref().is_none_or(|it| self.provisional && now < it.at + P.window);
-        let collapsed = self.peak(|slot| f64::from(slot.load() >= served && slot.served() < served / 2.0)) >= 1.0;
-        self.provisional = is_first && (collapsed || saturated < LARGEST_FALL * served);
-        let generation = Generation::of(&destination.endpoints);
-        self.learned = Some(Measured {
-            per_endpoint: (served - deviation(served, destination.weight)).max(served / 2.0).max(least),
-            at: now,
-            generation,
-        });
-    }
-
-    pub(super) fn forget(&mut self) {
-        (self.estimate, self.learned) = (None, None);
-    }
-
-    /// Smooths the `new` complete slots in.
-    fn by_utilization(&mut self, new: usize, now: Duration) -> Option<Estimate> {
-        let before = self.smoothed;
-        let mut smoothed = before;
-        for slot in self.complete().take(new).filter(|slot| slot.reporting > 0.0) {
-            let newest = [slot.served(), slot.utilization / slot.reporting, slot.reporting];
-            smoothed =
-                std::array::from_fn(|i| smoothed[i] + (newest[i] - smoothed[i]) * STEP.as_secs_f64() / SMOOTHING);
-        }
-        self.smoothed = smoothed;
-        let [rate, utilization, calls] = smoothed;
-        if smoothed != before && utilization >= LEAST_UTILIZATION && calls * SMOOTHING >= LEAST_CALLS {
-            self.reported_at = now;
-            return Some(Estimate::new(rate / utilization, CapacitySource::Reported));
-        }
-        self.estimate.filter(|it| it.source == CapacitySource::Reported && now < self.reported_at + REPORT_EXPIRY)
+        self.provisional = self.learned.as_ref().is_none_or(|it| self.provisional && now < it.at + P.window);
+        self.learned = Some(Learned { per_endpoint, at: now, generation: Generation::of(&destination.endpoints) });
+        self.measured.proven.0 = self.proven().min(per_endpoint);
     }
 
     fn publish(&mut self, estimate: Option<Estimate>) {
@@ -247,23 +163,73 @@ impl Capacity {
         }
     }
 
+    pub(super) fn load(&self) -> f64 {
+        self.measured.load
+    }
+
+    pub(super) fn displaced(&self) -> f64 {
+        self.measured.displaced
+    }
+
+    pub(super) fn served(&self) -> f64 {
+        self.measured.served.max(self.measured.latest)
+    }
+
+    pub(super) fn is_learned(&self) -> bool {
+        self.learned.is_some()
+    }
+
+    /// The highest load that it has carried without trouble.
+    pub(super) fn proven(&self) -> f64 {
+        self.measured.proven.0
+    }
+
+    /// Whether its load is more than it has carried, or near what overloaded it.
+    pub(super) fn is_unproven(&self) -> bool {
+        let chance = (self.load() / self.measured.weight.0).sqrt();
+        self.load() - chance >= UNPROVEN * self.proven()
+            || self.learned.as_ref().is_some_and(|learned| UNPROVEN * self.load() >= learned.per_endpoint)
+    }
+
+    pub(super) fn forget(&mut self) {
+        (self.estimate, self.learned) = (None, None);
+    }
+
     /// Whether it was stepped or resumed lately.
     pub(super) fn is_recent(&self, now: Duration) -> bool {
-        slot_number(now.saturating_sub(REPORT_EXPIRY)) <= self.slots.1
+        now <= self.measured.at + REPORT_EXPIRY
     }
 
     pub(super) fn resume(&mut self, now: Duration) {
-        self.slots.1 = slot_number(now);
-        self.reported_at = now;
+        (self.measured.at, self.measured.carried.1, self.measured.reported.2) = (now, now, now);
         self.learned.iter_mut().for_each(|learned| learned.at = learned.at.min(now));
     }
 }
 
-/// The standard deviation of a sustained `rate` per endpoint, for endpoints of this total `weight`.
-fn deviation(rate: f64, weight: f64) -> f64 {
-    (rate / weight * SECOND as f64 / SUSTAINED as f64).sqrt()
-}
-
-fn slot_number(now: Duration) -> u64 {
-    (now.as_millis() / STEP.as_millis()) as u64
+impl Measured {
+    fn step(&mut self, destination: &Destination, inflow: &Inflow, served: f64, now: Duration) {
+        let elapsed = now.saturating_sub(std::mem::replace(&mut self.at, now));
+        self.weight = (destination.weight, if destination.weight < self.weight.0 { now } else { self.weight.1 });
+        self.load = (inflow.planned + destination.remote_load) / destination.weight;
+        self.displaced = inflow.displaced / destination.weight;
+        // Just after endpoints go, reports still count their calls.
+        if now >= self.weight.1 + SUSTAINED {
+            self.latest = served;
+            self.served += (served - self.served) * elapsed.div_duration_f64(SUSTAINED).min(1.0);
+        }
+        if self.served >= self.best.0 || now > self.best.1 + P.window {
+            self.best = (self.served, now);
+        }
+        let (loads, since) = &mut self.carried;
+        loads[0] = if inflow.troubled { 0.0 } else { loads[0].min(self.load as f32) };
+        let part = if inflow.displaced > 0.0 { P.window } else { CARRIED } / loads.len() as u32;
+        if now + STEP / 2 >= *since + part {
+            let least = f64::from(loads.iter().copied().fold(f32::MAX, f32::min));
+            if least >= self.proven.0 || (least > 0.0 && now > self.proven.1 + EXPIRY) {
+                self.proven = (least, now);
+            }
+            loads.rotate_right(1);
+            (loads[0], *since) = (self.load as f32, now);
+        }
+    }
 }

@@ -69,9 +69,19 @@ impl Counts {
         self.failed >= P.decision && self.level(Signal::Errors) >= P.total_failure
     }
 
+    /// Whether most of several calls fail.
+    pub(super) fn mostly_fail(self) -> bool {
+        self.failed >= P.decision && self.level(Signal::Errors) > 0.5
+    }
+
     /// The mean time in progress, streams included.
     pub(super) fn duration(self) -> f64 {
         Self { held: 0.0, ..self }.level(Signal::Latency)
+    }
+
+    /// The same without most of what streams add. Unlike calls, they add little above each caller's minimum.
+    pub(super) fn without_streams(self) -> f64 {
+        self.duration().min(8.0 * self.level(Signal::Latency))
     }
 
     /// Without the failures of calls that began earlier. After a share falls, those are too many for the calls left.

@@ -5,21 +5,17 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::STEP;
 use super::counts::{Comparison, Counts, Signal, binomial};
 use super::parameters::P;
-use super::second::Second;
 use super::stored::{Stored, by_kind, is_default};
 
 /// A baseline with fewer calls is completed by the prior, which counts for this many.
 const ESTABLISHED: f64 = 200.0;
 /// The latency that is assumed of a service that has never been measured, in seconds.
-const PRIOR_LATENCY: f64 = 0.05;
+pub(super) const PRIOR_LATENCY: f64 = 0.05;
 /// The least rise of the calls in progress. A client that calls at a fixed period can have one in progress at every
 /// report, or at none.
 const IN_PROGRESS_GAP: f64 = 1.5;
-/// After this many fruitless splits, a symptom that leaves most calls succeeding becomes the baseline.
-const EXCUSES: u32 = 3;
 pub(super) const PERSISTENT: usize = P.persistence.as_secs() as usize;
 
 /// A departure from the baseline.
@@ -33,11 +29,6 @@ pub(super) struct Symptom {
 }
 
 impl Symptom {
-    /// The path's calls per second.
-    pub(super) fn rate(&self) -> f64 {
-        self.calls.issued.max(1.0) / self.seconds as f64
-    }
-
     /// The strength with which `calls` have this symptom, rather than being as usual.
     pub(super) fn shows_in(&self, calls: Counts) -> f64 {
         let Comparison { signal, reference, .. } = self.comparison;
@@ -87,12 +78,23 @@ impl Baseline {
     }
 }
 
-/// A symptom that moving calls did not cure. It stands in for the baseline while it lasts.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-struct Excuse {
-    symptom: Symptom,
-    baseline: Baseline,
-    until: Duration,
+/// The reports that began in one second. Every path keeps a window of them, so they are stored in single precision.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+struct Second(u64, [f32; 5]);
+
+impl Second {
+    fn new(number: u64, Counts { issued, finished, failed, open, held }: Counts) -> Self {
+        Self(number, [issued, finished, failed, open, held].map(|count| (count as f32).min(f32::MAX)))
+    }
+
+    fn began(&self) -> Duration {
+        Duration::from_secs(self.0)
+    }
+
+    fn calls(&self) -> Counts {
+        let [issued, finished, failed, open, held] = self.1.map(f64::from);
+        Counts { issued, finished, failed, open, held }
+    }
 }
 
 /// The calls of one path.
@@ -102,16 +104,11 @@ pub(super) struct History {
     /// The seconds with reports, oldest first.
     #[serde(default, skip_serializing_if = "is_default")]
     window: VecDeque<Second>,
-    #[serde(default, skip_serializing_if = "is_default")]
-    excuse: Option<Box<Excuse>>,
-    /// How often the present symptom was excused.
-    #[serde(default, skip_serializing_if = "is_default")]
-    excuses: u32,
 }
 
-/// What is expected of a path that has no baseline: the `service`'s other paths, plus the path's round trip.
-pub(super) fn prior(service: Counts, round_trip: Duration) -> Counts {
-    let open = service.duration().max(PRIOR_LATENCY) + round_trip.as_secs_f64();
+/// What is expected of a path that has no baseline: the `service`'s other paths, plus the path's round trip in seconds.
+pub(super) fn prior(service: Counts, round_trip: f64) -> Counts {
+    let open = service.without_streams().max(PRIOR_LATENCY) + round_trip;
     Counts { open, ..Counts::at(Signal::Errors, service.level(Signal::Errors), 1.0) }.scaled(2.0 * ESTABLISHED)
 }
 
@@ -122,30 +119,28 @@ impl Stored for History {
 }
 
 impl History {
-    pub(super) fn add(&mut self, calls: Counts, now: Duration) {
-        if let Some(second) = self.window.back_mut().filter(|it| now + STEP / 2 < it.began() + Duration::from_secs(1)) {
-            *second = Second::new(second.began(), second.calls() + calls);
-            return;
-        }
-        self.window.push_back(Second::new(now, calls));
-        if self.window.len() > 2 * PERSISTENT && self.baseline.seconds < self.window.len() as f64 {
-            self.follow_improvement();
+    /// Adds a report that `began` then.
+    pub(super) fn add(&mut self, calls: Counts, began: Duration) {
+        match self.window.binary_search_by_key(&began.as_secs(), |second| second.0) {
+            Ok(at) => self.window[at] = Second::new(began.as_secs(), self.window[at].calls() + calls),
+            Err(at) => self.window.insert(at, Second::new(began.as_secs(), calls)),
         }
     }
 
-    /// Moves old seconds out of the window, and into the baseline if they are `usual`. Ends an excuse that no longer applies.
+    /// Moves old seconds out of the window, and into the baseline if they are `usual`.
     pub(super) fn age(&mut self, usual: bool, now: Duration) {
+        let mut learned = self.window.len() > 2 * PERSISTENT && self.baseline.seconds < self.window.len() as f64;
         while let Some(old) = self.window.pop_front_if(|it| it.began() + P.window <= now) {
             if usual {
-                self.active().learn(old.calls());
-                self.follow_improvement();
+                self.baseline.learn(old.calls());
+                learned = true;
             }
         }
-        self.excuse.take_if(|excuse| now >= excuse.until);
-        if let Some(symptom) = self.excuse.as_ref().map(|excuse| excuse.symptom).filter(|_| usual)
-            && self.forget_if_ended(&symptom)
-        {
-            (self.excuse, self.excuses) = (None, 0);
+        // A baseline from a bad time would hide the next fault for minutes.
+        let recent = if learned { self.last(self.window.len()) } else { Counts::default() };
+        let improved = |signal| self.baseline.tally.against(recent, signal).is_worse(P.suspicion);
+        if improved(Signal::Errors) || improved(Signal::Latency) {
+            self.baseline = Baseline::of(recent, self.window.len());
         }
     }
 
@@ -156,43 +151,28 @@ impl History {
         ended.map(|seconds| drop(self.window.drain(..=self.window.len() - seconds))).is_some()
     }
 
-    fn active(&mut self) -> &mut Baseline {
-        self.excuse.as_mut().map_or(&mut self.baseline, |excuse| &mut excuse.baseline)
-    }
-
-    /// A baseline from a bad time would hide the next fault for minutes.
-    fn follow_improvement(&mut self) {
-        let recent = self.last(self.window.len());
-        let improved = |signal| self.baseline.tally.against(recent, signal).is_worse(P.suspicion);
-        if self.excuse.is_none() && (improved(Signal::Errors) || improved(Signal::Latency)) {
-            self.baseline = Baseline::of(recent, self.window.len());
-        }
+    /// Whether each of the last seconds has had `symptom`, for longer than a burst.
+    pub(super) fn has_lasted(&self, symptom: &Symptom) -> bool {
+        self.window.iter().rev().take_while(|second| symptom.shows_in(second.calls()) > 0.0).count() > PERSISTENT
     }
 
     /// Moves all but the last `seconds` into the baseline.
     pub(super) fn learn_before(&mut self, seconds: usize) {
         let older: Vec<_> = self.window.drain(..self.window.len().saturating_sub(seconds)).collect();
-        older.into_iter().for_each(|old| self.active().learn(old.calls()));
+        older.into_iter().for_each(|old| self.baseline.learn(old.calls()));
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.window.is_empty()
     }
 
     pub(super) fn clear(&mut self) {
         self.window.clear();
     }
 
-    /// Accepts `symptom` until the given time. It becomes the baseline if it keeps returning, or if there is no other.
-    pub(super) fn excuse(&mut self, symptom: Symptom, until: Duration) {
-        let baseline = Baseline::of(symptom.calls, symptom.seconds);
-        let measured = self.baseline.adopted || self.baseline.tally.issued >= ESTABLISHED;
-        self.excuses += 1;
-        self.excuse = Some(Box::new(Excuse { symptom, baseline, until }));
-        if (!measured || self.excuses >= EXCUSES) && symptom.calls.level(Signal::Errors) < 0.5 {
-            (self.baseline, self.excuse, self.excuses) = (baseline, None, 0);
-        }
-    }
-
-    /// Whether its present symptom has outlasted an earlier split.
-    pub(super) fn was_excused(&self) -> bool {
-        self.excuses > 0
+    /// Makes `symptom` the baseline.
+    pub(super) fn adopt(&mut self, symptom: &Symptom) {
+        self.baseline = Baseline::of(symptom.calls, symptom.seconds);
     }
 
     /// The calls of the last `seconds` that had reports.
@@ -200,9 +180,15 @@ impl History {
         self.window.iter().rev().take(seconds).map(|it| it.calls()).sum()
     }
 
-    /// The calls that were reported since `since`, to the second.
+    /// The reports that began in the whole seconds since `since`.
     pub(super) fn since(&self, since: Duration) -> Counts {
         self.window.iter().rev().take_while(|it| it.began() >= since).map(|it| it.calls()).sum()
+    }
+
+    /// The time that its baseline covers, or none if that has too few calls.
+    pub(super) fn baseline_age(&self) -> Duration {
+        let seconds = if self.baseline.tally.issued >= ESTABLISHED { self.baseline.seconds } else { 0.0 };
+        Duration::try_from_secs_f64(seconds).unwrap_or_default()
     }
 
     pub(super) fn baseline(&self) -> Counts {
@@ -221,9 +207,9 @@ impl History {
         if !ongoing && current.failed == 0.0 && current.of(Signal::Latency).0 < IN_PROGRESS_GAP * PERSISTENT as f64 {
             return None;
         }
-        let (baseline, mut earlier) = (self.excuse.as_ref().map_or(self.baseline, |it| it.baseline), Counts::default());
+        let mut earlier = Counts::default();
         let before = self.window.iter().map(|it| {
-            let before = baseline.completed(earlier, prior);
+            let before = self.baseline.completed(earlier, prior);
             earlier += it.calls();
             before
         });
@@ -241,15 +227,7 @@ impl History {
             });
             suffixes.max_by(|a, b| a.comparison.strength.total_cmp(&b.comparison.strength))
         };
-        // An excused symptom varies with the mix of callers, so only a lasting rise is another one.
-        let is_new = |it: &Symptom| {
-            let is_worse =
-                |old: &Excuse| it.calls.against(old.symptom.calls, it.comparison.signal).is_worse(P.decision);
-            self.excuse
-                .as_deref()
-                .is_none_or(|old| is_worse(old) && (it.seconds >= PERSISTENT || it.calls.fails_altogether()))
-        };
-        strongest(Signal::Errors).filter(is_new).or_else(|| strongest(Signal::Latency).filter(is_new))
+        strongest(Signal::Errors).or_else(|| strongest(Signal::Latency))
     }
 
     /// One report may catch a burst, so most of the last seconds must be slow. More calls are also in progress when more are

@@ -1,9 +1,9 @@
 //! The estimator: turns load reports and probes into path health and capacity estimates for one service port.
 //!
-//! A path is avoided at once when neither calls nor probes reach it (`reach`). Otherwise it must first depart from its
-//! baseline (`history`) and then do worse than other paths in the same seconds (`split`). It gets its share back in
-//! steps (`recovery`). Trouble that ends at a lower share reveals the destination's `capacity`. [`Zones`] pools the
-//! evidence of many services.
+//! A path is avoided at once when neither calls nor probes reach it (`reach`). Otherwise, while a path in use departs from
+//! its baseline (`history`), calls move toward whatever does better in the same seconds (`shift`), avoided paths included.
+//! Only while all paths in use are well does an avoided one wait, and get its share back in steps (`recovery`). Queues that
+//! end at a lower share reveal the destination's `capacity`. [`Zones`] pools the evidence of many services.
 
 mod callers;
 mod capacity;
@@ -17,11 +17,12 @@ mod path;
 mod reach;
 mod recovery;
 pub mod replay;
-mod second;
-mod slots;
+mod scope;
+mod shift;
+mod sides;
 mod source;
-mod split;
 mod stored;
+mod streams;
 mod zones;
 
 use std::collections::BTreeMap;
@@ -29,13 +30,14 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use capacity::Capacity;
+use capacity::{Capacity, Inflow};
 use counts::{Counts, Signal};
 use identities::Identities;
 pub use model::{
     ClientKind, Destination, Destinations, Evidence, Outcome, PathState, PathStatus, Probe, Sample, Source, Trust,
 };
-use source::{Findings, Paths, Scope};
+use scope::Scope;
+use source::{Findings, Paths};
 use stored::pairs;
 pub use zones::Zones;
 
@@ -93,7 +95,7 @@ pub struct Estimator {
     #[serde(serialize_with = "stored::values", deserialize_with = "pairs::deserialize")]
     capacities: FlatMap<Locality, Capacity>,
     modes: Modes,
-    /// Whether it was resumed since the last step. Splits and tests are not stored, so their limits have changed.
+    /// Whether it was resumed since the last step. Shifts and tests are not stored, so their limits have changed.
     #[serde(skip)]
     resumed: bool,
     #[serde(skip)]
@@ -122,14 +124,10 @@ impl Estimator {
         self.identities.age(now);
         let service: Counts = self.all_paths().map(|(.., path)| path.history.baseline()).sum();
         let mut findings = Findings::default();
-        let avoided = self.all_paths().filter(|(.., path)| path.avoided.is_some());
-        let avoided = &avoided.map(|(_, to, _)| to.clone()).collect();
+        let movers = self.sources.values().filter(|source| source.has_limits()).count().max(1) as f64;
         for source in context.sources {
             let paths = self.sources.get_or_insert_with(&source.plan.client, Paths::default);
-            paths.step(&Scope { context, source, service, capacities: &self.capacities, avoided, now }, &mut findings);
-        }
-        if findings.undone {
-            self.sources.values_mut().for_each(|source| source.calm(now));
+            paths.step(&Scope { context, source, service, capacities: &self.capacities, movers, now }, &mut findings);
         }
         self.sources.retain(|_, source| now < source.seen + REMEMBERED);
         self.sources.values_mut().filter(|source| source.seen != now).for_each(Paths::pause);
@@ -164,8 +162,10 @@ impl Estimator {
         self.capacities.retain(|to, capacity| {
             // Just after a restart, the endpoints of other clusters may not be known yet.
             let Some(destination) = context.destinations.get(to) else { return capacity.is_recent(now) };
-            let troubled = self.sources.values().any(|source| source.is_troubled(to));
-            capacity.step(destination, usual_errors, troubled, findings.relieved.contains(to), now);
+            let mut inflow = Inflow { usual_errors, relieved: findings.relieved.contains(to), ..Inflow::default() };
+            let subscribed = self.sources.values().filter(|source| source.seen == now);
+            subscribed.for_each(|source| source.add_inflow(to, &mut inflow, now));
+            capacity.step(destination, inflow, now);
             // Path health needs the loads even then.
             if context.modes.capacity == Mode::Off {
                 capacity.forget();

@@ -141,7 +141,7 @@ pub struct Outcome {
 pub enum PathState {
     /// There is no evidence against it.
     Healthy,
-    /// It is worse than usual. A split is comparing it with other paths, unless the mode is `Observe`.
+    /// It is worse than usual. It is being compared with other paths, unless the mode is `Observe`.
     Suspect,
     /// It is reachable, but clearly worse than another path from the same source.
     Degraded,

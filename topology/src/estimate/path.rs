@@ -8,12 +8,15 @@ use super::STEP;
 use super::callers::Callers;
 use super::counts::{Counts, Signal};
 use super::history::{History, PERSISTENT, Symptom};
-use super::model::{PathStatus, Sample};
+use super::model::{Evidence, PathStatus, Sample};
 use super::parameters::{P, REPORTED};
 use super::reach::Reach;
 use super::recovery::Avoided;
+use super::scope::Scope;
 use super::stored::{Stored, is_default};
 use super::zones::Covered;
+use crate::flat_map::FlatMap;
+use crate::names::Locality;
 
 /// Calls count as failed once none has succeeded for this many times the usual latency.
 const STALL: f64 = 10.0;
@@ -21,10 +24,12 @@ const STALL: f64 = 10.0;
 const MISSED: f64 = 12.0;
 /// The caller to which such calls are attributed.
 pub(super) const MISSING: u64 = u64::MAX;
-/// The hold-down doubles at most this often.
+/// The hold-down doubles at most this often. The tests of a slow path are larger, so theirs doubles once more.
 const MOST_STRIKES: u32 = 2;
 /// Strikes are forgotten after this many hold-downs in good health.
 const FORGIVEN: u32 = 8;
+
+pub(super) type PathMap = FlatMap<Locality, Box<Path>>;
 
 /// The path from one source locality to one destination. What only an unhealthy path needs is boxed.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
@@ -49,6 +54,9 @@ pub(super) struct Path {
     /// Its share in the served plan.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) share: f64,
+    /// Its share when its source last had no limits.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) share_without_limits: f64,
     /// The status that was last logged, and when.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) logged: Option<Box<(PathStatus, Duration)>>,
@@ -92,6 +100,41 @@ impl Path {
         self.suspect.is_some() || self.avoided.is_some() || self.covered.is_some()
     }
 
+    pub(super) fn is_unreachable(&self) -> bool {
+        self.avoided.as_ref().is_some_and(|avoided| avoided.is_unreachable() && avoided.cap() == 0.0)
+    }
+
+    /// The share that limits on other paths have moved to it.
+    pub(super) fn displaced(&self) -> f64 {
+        (self.share - self.share_without_limits).max(0.0)
+    }
+
+    /// Whether it has calls in spite of its limit, because nothing else can take them.
+    pub(super) fn is_forced(&self) -> bool {
+        self.cap().is_some_and(|cap| self.share > cap + P.after_tie.0)
+    }
+
+    /// Its limit, apart from a shift.
+    pub(super) fn cap(&self) -> Option<f64> {
+        self.avoided.as_ref().map(|avoided| avoided.cap()).or_else(|| self.covered.as_ref()?.cap)
+    }
+
+    /// What it is limited for: the signal, its level elsewhere, and its level on this path.
+    pub(super) fn fault(&self) -> Option<(Signal, f64, f64)> {
+        Some(match self.avoided.as_ref().map(|it| it.evidence).or(self.covered.as_ref().map(|it| it.evidence))? {
+            Evidence::Errors { ratio, reference } => (Signal::Errors, reference, ratio),
+            Evidence::Latency { seconds, reference } => (Signal::Latency, reference, seconds),
+            Evidence::NoConnection => (Signal::Errors, 0.0, 1.0),
+        })
+    }
+
+    /// Whether a `symptom` on other paths calls its limit into question. An overload would return, so that takes more.
+    pub(super) fn may_be_sampled(&self, to: &Locality, symptom: &Symptom, scope: &Scope<'_>) -> bool {
+        let is_held = self.avoided.as_ref().is_some_and(|it| it.overloaded);
+        let is_needed = self.share_without_limits > 0.0 && symptom.calls.level(Signal::Errors) > 0.5;
+        self.cap().is_some() && (!is_held || is_needed) && (!self.is_unreachable() || scope.answers(to))
+    }
+
     /// Whether it holds nothing worth keeping.
     pub(super) fn is_blank(&self) -> bool {
         self.history == History::default() && self.reach == Reach::default() && self.released.is_none()
@@ -120,14 +163,15 @@ impl Path {
     }
 
     /// Takes in the pending reports, and returns whether there were any. `usual_latency` is in seconds, if it was ever measured.
-    pub(super) fn absorb(&mut self, usual_latency: Option<f64>, in_split: bool, now: Duration) -> bool {
-        let unusual = in_split || self.is_troubled();
-        self.history.age(!unusual, now);
+    /// `shift` is the signal that its source's shift compares.
+    pub(super) fn absorb(&mut self, usual_latency: Option<f64>, shift: Option<Signal>, now: Duration) -> bool {
+        self.history.age(shift.is_none() && !self.is_troubled(), now);
+        let unusual = shift == Some(Signal::Latency) || self.is_troubled();
         self.callers.expire(now);
         if self.pending.is_empty() {
             return false;
         }
-        let (mut calls, mut in_run) = (Counts::default(), None::<Counts>);
+        let mut calls = Counts::default();
         // Without a deadline, hung calls never fail.
         let failing_for = self.reach.failing_for(now).filter(|_| self.pending.iter().all(|it| it.succeeded == 0));
         let hangs = failing_for
@@ -136,19 +180,19 @@ impl Path {
         for mut sample in std::mem::take(&mut self.pending) {
             sample.failed = if hangs { sample.issued } else { sample.failed };
             // New shares take a moment to reach the clients.
-            let is_in_run = now.saturating_sub(sample.interval) >= self.run.since + STEP || self.run.since.is_zero();
+            let began = now.saturating_sub(sample.interval);
+            let is_in_run = began >= self.run.since + STEP || self.run.since.is_zero();
             let counts = self.callers.observe(&sample, unusual, is_in_run, now);
             calls += counts;
             if is_in_run {
-                *in_run.get_or_insert_default() += counts;
+                self.run.calls += counts;
+            }
+            if is_in_run || !self.history.is_empty() {
+                self.history.add(counts, began);
             }
         }
         self.issued = (self.rate(now) + calls.issued / P.persistence.as_secs_f64(), now);
         self.reach.observe(calls, self.issued.0, now);
-        if let Some(calls) = in_run {
-            self.history.add(calls, now);
-            self.run.calls += calls;
-        }
         true
     }
 
@@ -180,7 +224,6 @@ impl Path {
     pub(super) fn start_over(&mut self, now: Duration) {
         self.restart(now);
         self.history.clear();
-        self.callers.turnover = (0.0, 0.0);
         self.suspect = None;
     }
 
@@ -198,7 +241,7 @@ impl Path {
         if !self.is_troubled() {
             self.history.learn_before(PERSISTENT);
         }
-        avoided.due = now + self.backoff(hold_down);
+        avoided.due = now + self.backoff(&avoided, hold_down);
         (self.avoided, self.covered) = (Some(Box::new(avoided)), None);
         self.start_over(now);
     }
@@ -206,11 +249,16 @@ impl Path {
     pub(super) fn release(&mut self, now: Duration) {
         self.start_over(now);
         (self.avoided, self.released) = (None, Some(now));
+        self.covered.iter_mut().for_each(|covered| covered.cap = None);
     }
 
     /// The time until its next test.
-    pub(super) fn backoff(&self, hold_down: Duration) -> Duration {
-        hold_down.saturating_mul(1 << self.strikes.min(MOST_STRIKES))
+    pub(super) fn backoff(&self, avoided: &Avoided, hold_down: Duration) -> Duration {
+        if avoided.is_slow() && avoided.is_unconfirmed() {
+            return P.persistence;
+        }
+        let (first, most) = if avoided.is_slow() { (3, MOST_STRIKES + 1) } else { (2, MOST_STRIKES) };
+        (hold_down / 2).saturating_mul(first << self.strikes.min(most))
     }
 
     /// Calls per second, lately.

@@ -87,9 +87,9 @@ impl Reach {
         self.last_success.is_none_or(|at| now > at + 2 * REPORTED)
     }
 
-    /// Whether to probe now, given that there are symptoms.
-    pub(super) fn wants_probe(&mut self, now: Duration) -> bool {
-        let (first, longest) = PROBE_EVERY;
+    /// Whether to probe now, given that there are symptoms. It is `urgent` while the paths in use are in trouble too.
+    pub(super) fn wants_probe(&mut self, urgent: bool, now: Duration) -> bool {
+        let (first, longest) = (PROBE_EVERY.0, if urgent { FRESH } else { PROBE_EVERY.1 });
         let earlier = self.requested.filter(|(at, _)| now < *at + 2 * longest);
         let wait = |count: u32| first.saturating_mul(1 << count.saturating_sub(1).min(8)).min(longest);
         if earlier.is_some_and(|(at, count)| now < at + wait(count)) {

@@ -6,20 +6,28 @@ use serde::{Deserialize, Serialize};
 
 use super::counts::{Counts, Signal};
 use super::endpoints::Generation;
+use super::history::PERSISTENT;
 use super::model::{Evidence, PathState};
 use super::parameters::{P, REPORTED};
 use super::path::Path;
-use super::source::Scope;
+use super::scope::Scope;
+use super::shift::LASTING;
 use super::stored::{Stored, by_kind, is_default};
-use crate::feedback::{Limit, Mode};
 use crate::names::Locality;
+use crate::policy::Failback;
 
 /// A path that failed more than this is tested as if it had failed this much, so that a partial recovery does not pass.
 const WORST_GAP: f64 = 0.3;
 /// The bounds of the first step's share, which is sized to collect its sample within a third of the window.
 const FIRST_SHARE: (f64, f64) = (0.005, 0.05);
+/// The same for a slow path. A trickle cannot warm a cache.
+const FIRST_SLOW_SHARE: (f64, f64) = (0.05, 0.15);
 /// The most that one step adds to the share.
 const LARGEST_STEP: f64 = 0.3;
+/// The fraction of its load that the first step adds to a destination that was overloaded. Further steps double, within its room.
+const CAUTIOUS_STEP: f64 = 0.06;
+/// The fraction of a source's calls that may test its failing paths. It leaves a margin below 0.5%.
+const TEST_BUDGET: f64 = 0.004;
 /// The most calls of one test that the budget pays for. Paying for more would delay the return of a healed path.
 const COSTLIEST_TEST: f64 = 20.0;
 /// The number of steps over which the policy's failback ramp is spread.
@@ -30,32 +38,29 @@ const STEPS: u32 = 5;
 #[serde(rename_all = "camelCase")]
 pub(super) struct Avoided {
     pub(super) evidence: Evidence,
-    /// The calls that showed it.
+    /// The calls that showed it. None, until a test has confirmed slowness or an overload.
     #[serde(with = "by_kind")]
     pub(super) bad: Counts,
     pub(super) since: Duration,
     pub(super) share_before: f64,
-    /// The share that it keeps, however bad it is.
-    pub(super) least: f64,
-    /// Its share between tests: `least`, or a share at which it does well.
+    /// Earlier releases need this field.
+    least: f64,
+    /// Its share between tests: none, or one at which it does well.
     floor: f64,
     /// When it is tested next.
     pub(super) due: Duration,
     generation: Generation,
-    /// The share at which it is being tested.
+    /// Whether a share above `floor` has overloaded its destination.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub(super) step: Option<f64>,
-    /// Since when `floor` has been a share that should end an overload, until calls show whether it does.
+    pub(super) overloaded: bool,
+    /// The share at which it is being tested, and its calls at the step before.
     #[serde(default, skip_serializing_if = "is_default")]
-    relieving: Option<Duration>,
-    /// The calls in progress that showed it to be slow, until they are seen to end.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub(super) slow_calls: Option<f64>,
+    pub(super) step: Option<(f64, Counts)>,
 }
 
 impl Stored for Avoided {
     fn stored(&self) -> Self {
-        Self { step: None, relieving: None, slow_calls: None, ..self.clone() }
+        Self { step: None, ..self.clone() }
     }
 }
 
@@ -63,47 +68,44 @@ impl Avoided {
     /// A path that gets nothing. It has been unhealthy `since` a time when it had `share_before`.
     pub(super) fn new(evidence: Evidence, since: Duration, share_before: f64, generation: Generation) -> Self {
         let (bad, least, floor, due) = (Counts::default(), 0.0, 0.0, since);
-        Self {
-            evidence,
-            bad,
-            since,
-            share_before,
-            least,
-            floor,
-            due,
-            generation,
-            step: None,
-            relieving: None,
-            slow_calls: None,
-        }
+        Self { evidence, bad, since, share_before, least, floor, due, generation, overloaded: false, step: None }
     }
 
-    /// Falls back to a share that should end an overload if there is one, and otherwise to the least.
-    pub(super) fn retreat(&mut self, relief: Option<f64>, now: Duration) {
-        self.floor = relief.unwrap_or_default().max(self.least);
-        (self.step, self.relieving) = (None, relief.map(|_| now));
+    /// Keeps it at a `share` that should not overload its destination.
+    pub(super) fn hold(&mut self, share: f64) {
+        (self.floor, self.overloaded, self.step) = (share, share > 0.0, None);
     }
 
     pub(super) fn is_unreachable(&self) -> bool {
         self.evidence == Evidence::NoConnection
     }
 
-    pub(super) fn cap(&self) -> f64 {
-        self.step.unwrap_or(self.floor)
+    pub(super) fn is_slow(&self) -> bool {
+        matches!(self.evidence, Evidence::Latency { .. }) && !self.overloaded
     }
 
-    pub(super) fn limit(&self) -> Limit {
-        match self.state() {
-            PathState::Unreachable => Limit::Unreachable,
-            PathState::Recovering if self.is_unreachable() => Limit::Recovering { share: self.cap() },
-            _ => Limit::Degraded { share: self.cap() },
+    /// Streams that end can pass for slow calls, but not once they are set aside and new calls are made.
+    pub(super) fn is_unconfirmed(&self) -> bool {
+        matches!(self.evidence, Evidence::Latency { .. }) && self.bad == Counts::default()
+    }
+
+    /// Whether this error `ratio` describes it better than its evidence does. `answers` is the result of the last probe.
+    fn is_outdone_by(&self, ratio: f64, answers: bool) -> bool {
+        match self.evidence {
+            Evidence::NoConnection => answers && ratio < P.total_failure,
+            Evidence::Errors { ratio: before, .. } => ratio > before,
+            _ => ratio > 0.5,
         }
+    }
+
+    pub(super) fn cap(&self) -> f64 {
+        self.step.map_or(self.floor, |(share, _)| share)
     }
 
     pub(super) fn state(&self) -> PathState {
         match self.step {
-            _ if self.slow_calls.is_some() => PathState::Suspect,
-            Some(_) if self.is_unreachable() || self.floor > self.least => PathState::Recovering,
+            _ if self.is_unconfirmed() => PathState::Suspect,
+            Some(_) if self.is_unreachable() || self.floor > 0.0 => PathState::Recovering,
             None if self.is_unreachable() && self.floor == 0.0 => PathState::Unreachable,
             _ => PathState::Degraded,
         }
@@ -114,102 +116,129 @@ impl Avoided {
 pub(super) struct Recovery<'a> {
     pub(super) to: &'a Locality,
     pub(super) scope: &'a Scope<'a>,
-    /// The source's calls on its other paths: during this path's run, and usually.
+    /// The source's calls on its other paths during this path's run, and their usual error ratio.
     pub(super) elsewhere: Counts,
-    pub(super) usually_elsewhere: Counts,
+    pub(super) usual_errors: f64,
     /// The source's calls per second, and its number of avoided paths.
     pub(super) rate: f64,
     pub(super) avoided: usize,
+    /// Whether some path carries calls that limits have moved there.
+    pub(super) is_rescued: bool,
+    /// Whether another path in use fails most calls.
+    pub(super) elsewhere_fails: bool,
+}
+
+/// What a path's calls show about its present share.
+#[derive(Clone, Copy, PartialEq)]
+enum Finding {
+    Healthy,
+    Faulty,
+    Overloaded,
 }
 
 impl Recovery<'_> {
     /// The signal that is tested, its level on a healthy path, and on one that is still bad. A bad moment elsewhere does
-    /// not lower the standard.
-    fn hypotheses(&self, path: &Path, avoided: &Avoided) -> (Signal, f64, f64) {
+    /// not lower the standard. A slow path needs only to have become faster.
+    fn hypotheses(&self, avoided: &Avoided) -> (Signal, f64, f64) {
         let gap = match avoided.evidence {
-            Evidence::Latency { seconds, .. } => {
-                // Distance explains a higher latency.
-                let own = path.usual(self.scope.prior(self.to)).duration();
-                let good = self.usually_elsewhere.duration().max(own).min(seconds / (1.0 + P.latency_ratio));
-                return (Signal::Latency, good, 0.7 * seconds);
+            Evidence::Latency { seconds, reference } if avoided.is_slow() => {
+                let (good, bad) =
+                    if avoided.is_unconfirmed() { (reference, 0.7 * seconds) } else { (seconds, seconds) };
+                return (Signal::Latency, good.min(seconds / 3.0), bad);
             }
-            Evidence::Errors { ratio, reference } => ((ratio - reference) / (1.0 - reference)).min(WORST_GAP),
-            Evidence::NoConnection => WORST_GAP,
+            Evidence::Errors { ratio, reference } if !avoided.overloaded => (ratio - reference) / (1.0 - reference),
+            _ => WORST_GAP,
         };
-        let good = self.usually_elsewhere.level(Signal::Errors);
-        (Signal::Errors, good, good + gap * (1.0 - good))
+        (Signal::Errors, self.usual_errors, self.usual_errors + gap.min(WORST_GAP) * (1.0 - self.usual_errors))
     }
 
-    /// Whether the path does well at its present share, once its calls show that.
-    fn is_well(&self, path: &Path, avoided: &Avoided) -> Option<bool> {
-        let (signal, good, bad) = self.hypotheses(path, avoided);
-        let (run, strength) = (path.run.calls, path.run.calls.favors(signal, good, bad));
-        let (variance, open) = path.callers.turnover;
-        // Few reports can show little variance by chance.
-        let has_lasted = avoided.step.is_some() && self.scope.now >= path.run.since + 2 * P.persistence;
-        let streams = has_lasted && variance < P.turnover * open / 2.0;
-        let is_worse = |signal, strength| {
-            !(streams && signal == Signal::Latency) && run.at_best().against(self.elsewhere, signal).is_worse(strength)
-        };
-        // A path that is tested for errors can also become slow, and the other way round.
-        let relapsed = path.suspect.is_some_and(|it| is_worse(it.symptom.comparison.signal, P.verdict));
-        let needed = if avoided.floor > avoided.least { P.verdict + P.hint } else { P.verdict - P.hint };
-        if relapsed || (strength >= needed && is_worse(signal, P.hint)) {
-            return Some(false);
+    fn examine(&self, path: &Path, avoided: &Avoided) -> Option<Finding> {
+        let ((signal, good, bad), run) = (self.hypotheses(avoided), path.run.calls);
+        // Where calls stay open much longer everywhere, streams have been taken for slowness.
+        let is_mistaken = signal == Signal::Latency && self.elsewhere.duration() >= P.latency_ratio.powi(2) * bad;
+        let strength = if is_mistaken { -P.decision } else { run.favors(signal, good, bad) };
+        let has_slowed = avoided.step.is_some_and(|(_, before)| run.against(before, Signal::Latency).is_worse(P.hint));
+        let is_unproven = self.scope.is_unproven(self.to) && avoided.floor > 0.0;
+        if (avoided.overloaded || has_slowed || is_unproven) && self.scope.falls_behind(self.to, path) {
+            return Some(Finding::Overloaded);
         }
-        (strength <= -P.decision || (streams && signal == Signal::Latency && open >= P.suspicion)).then_some(true)
+        let fails_more =
+            |calls: Counts, strength| calls.at_best().against(self.elsewhere, Signal::Errors).is_worse(strength);
+        let failing = path.suspect.map(|it| it.symptom).filter(|it| it.comparison.signal == Signal::Errors);
+        let needed = if avoided.floor > 0.0 { P.verdict + P.hint } else { P.verdict - P.hint };
+        let is_still_bad = strength >= needed && (signal == Signal::Latency || fails_more(run, P.hint));
+        if is_still_bad || failing.is_some_and(|symptom| fails_more(symptom.calls, P.verdict)) {
+            return Some(Finding::Faulty);
+        }
+        (strength <= -P.decision).then_some(Finding::Healthy)
     }
 
-    /// Acts on the path's calls. Returns whether a lower share has ended an overload.
+    /// Acts on the path's calls. Returns whether they have shown the capacity of its destination.
     pub(super) fn advance(&self, path: &mut Path) -> bool {
-        let (now, hold_down) = (self.scope.now, self.scope.hold_down());
         let Some(mut avoided) = path.avoided.clone() else { return false };
-        let well = self.is_well(path, &avoided).filter(|_| path.has_reported(now));
+        let failing = path.suspect.map(|it| it.symptom.comparison).filter(|it| it.signal == Signal::Errors);
+        if let Some(failing) = failing.filter(|it| avoided.is_outdone_by(it.level, self.scope.answers(self.to))) {
+            (avoided.evidence, avoided.bad) = (failing.evidence(), path.history.last(PERSISTENT));
+            path.avoided = Some(avoided.clone());
+        }
+        let (now, Failback { hold_down, ramp, .. }) = (self.scope.now, self.scope.context.policy.locality.failback);
+        // Trying for more room costs nothing if the calls would fail anyway.
+        let is_urgent = avoided.overloaded && self.elsewhere_fails;
+        let (wait, dwell) =
+            if is_urgent { (path.backoff(&avoided, LASTING), 2 * REPORTED) } else { (Duration::MAX, ramp / STEPS) };
+        let found = self.examine(path, &avoided).filter(|_| path.has_reported(now));
         let measured = now.saturating_sub(path.run.since);
-        let queued = path.run.calls.against(self.elsewhere, Signal::Latency).is_worse(0.0);
-        let drained = REPORTED.as_secs_f64() + 2.0 * avoided.bad.level(Signal::Latency);
-        let streams = avoided.slow_calls.filter(|_| measured.as_secs_f64() >= drained);
-        match (avoided.step, well) {
-            // The slow calls have outlasted the path's share, so they were streams.
-            _ if streams.is_some_and(|calls| path.share == 0.0 && path.callers.unheld() >= (calls / 3.0).max(2.0)) => {
-                path.callers.hold_open_calls();
-                return release(path, now);
-            }
-            _ if streams.is_some() => avoided.slow_calls = None,
-            // An overloaded destination first works off its queue.
-            (_, Some(false)) if queued && avoided.relieving.is_some_and(|since| now < since + 2 * P.persistence) => {}
-            (_, Some(false)) if avoided.cap() > avoided.least => {
-                let passed_lower = avoided.step.is_some() && avoided.floor > avoided.least;
-                avoided.retreat(passed_lower.then(|| self.scope.relief(self.to, path.share, self.rate)).flatten(), now);
-                let cost =
-                    if is_slow(&avoided) { COSTLIEST_TEST } else { path.run.calls.issued + self.rate * path.share };
-                let cost = if avoided.floor > 0.0 { 0.0 } else { cost };
-                path.strikes = path.strikes.saturating_add(1);
-                avoided.due = now + path.backoff(hold_down).max(self.time_to_afford(cost));
+        let (excess, of_displaced) = self.scope.excess(self.to);
+        let succeeds = path.is_forced() && path.callers.latest(now).succeeded() > P.hint;
+        // A hold-down protects calls that have found a working path.
+        if path.is_unreachable() && (succeeds || (!self.is_rescued && self.scope.answers(self.to))) {
+            return release(path, now);
+        }
+        let is_draining =
+            avoided.overloaded && self.scope.are_queued(self.to, path.callers.latest(now)) && measured < P.window;
+        let mut learns = false;
+        match (avoided.step, found) {
+            // The calls that overloaded it have gone elsewhere.
+            _ if avoided.overloaded && path.share == 0.0 && measured >= REPORTED => return release(path, now),
+            (_, Some(found @ (Finding::Faulty | Finding::Overloaded))) if avoided.cap() > 0.0 => {
+                let relief = path.share - (path.share * excess).max(path.displaced() * of_displaced);
+                let is_base = path.displaced() <= P.after_tie.0;
+                learns = found == Finding::Overloaded
+                    && avoided.step.is_some()
+                    && is_base
+                    && self.scope.is_unproven(self.to);
+                let share = if avoided.step.is_some() { avoided.floor } else { relief.min(avoided.floor * P.relief) };
+                avoided.hold(if found == Finding::Overloaded { share.max(FIRST_SHARE.0) } else { 0.0 });
+                let is_free = avoided.floor > 0.0 || avoided.is_slow();
+                let cost = if is_free { 0.0 } else { path.run.calls.issued + self.rate * path.share };
+                if avoided.is_unconfirmed() {
+                    avoided.bad = path.run.calls;
+                } else {
+                    path.strikes = path.strikes.saturating_add(1);
+                }
+                avoided.due = now + path.backoff(&avoided, hold_down).max(self.time_to_afford(cost));
             }
             // It is used in spite of its limit, and works.
-            (None, Some(true)) if avoided.is_unreachable() && avoided.cap() == 0.0 => return release(path, now),
-            (None, _) if self.is_due(&avoided) => {
-                avoided.step = Some(self.next_share(path, &avoided));
+            (None, Some(Finding::Healthy)) if path.is_forced() && path.suspect.is_none() && !avoided.overloaded => {
+                return release(path, now);
+            }
+            (None, _) if (self.is_due(&avoided) || measured >= wait) && !is_draining => {
+                avoided.step = Some((self.next_share(&avoided, 0.0), path.run.calls));
                 avoided.generation = self.scope.generation(self.to);
                 path.reach.forget_calls();
+                path.callers.hold_open_calls();
             }
-            (None, Some(well)) if avoided.relieving.is_some() || measured >= P.persistence => {
-                let relieved = avoided.relieving.take().is_some() && well;
-                path.restart(now);
-                path.avoided = Some(avoided);
-                // The planner takes over, with the capacity that is now learned.
-                if relieved && self.scope.context.modes.capacity == Mode::Enforce {
-                    path.release(now);
-                }
-                return relieved;
+            (Some(_), Some(Finding::Healthy)) if avoided.is_slow() && avoided.is_unconfirmed() => {
+                return release(path, now);
             }
-            (Some(_), _) if measured < self.scope.context.policy.locality.failback.ramp / STEPS => return false,
+            (Some(_), _) if measured < dwell => return false,
             // The limit no longer holds anything back.
-            (Some(cap), Some(true)) if cap >= 1.0 || path.share < 0.9 * cap => return release(path, now),
-            (Some(cap), Some(true)) => {
-                avoided.floor = cap;
-                avoided.step = Some(self.next_share(path, &avoided));
+            (Some((cap, _)), Some(Finding::Healthy)) if cap >= 1.0 || path.share < 0.9 * cap => {
+                return release(path, now);
+            }
+            (Some((cap, _)), Some(Finding::Healthy)) => {
+                let added = cap - std::mem::replace(&mut avoided.floor, cap);
+                avoided.step = Some((self.next_share(&avoided, added), path.run.calls));
                 path.callers.hold_open_calls();
             }
             // Nothing would be sent there anyway, or nobody calls.
@@ -217,57 +246,60 @@ impl Recovery<'_> {
                 if !self.is_refused(&avoided) {
                     return release(path, now);
                 }
-                (avoided.step, avoided.due) = (None, now + path.backoff(hold_down));
+                (avoided.step, avoided.due) = (None, now + path.backoff(&avoided, hold_down));
             }
-            // Trouble everywhere hides whether this path has recovered, and would take long to outweigh.
-            (_, None) if path.has_reported(now) && self.is_obscured(path, &avoided) => {}
+            // Old calls would take long to outweigh, as after trouble everywhere.
+            _ if path.has_reported(now) && self.is_outdated(path, &avoided) => {
+                path.restart(now);
+                return false;
+            }
             _ => return false,
         }
         path.avoided = Some(avoided);
         path.start_over(now);
-        false
+        learns
     }
 
-    fn is_obscured(&self, path: &Path, avoided: &Avoided) -> bool {
-        let (signal, good, bad) = self.hypotheses(path, avoided);
-        path.run.calls.favors(signal, good, bad) >= P.suspicion
+    fn is_outdated(&self, path: &Path, avoided: &Avoided) -> bool {
+        let (signal, good, bad) = self.hypotheses(avoided);
+        avoided.cap().max(path.share) > 0.0
+            && self.scope.now >= path.run.since + P.window / 3
+            && path.run.calls.favors(signal, good, bad) >= P.suspicion
     }
 
     /// Whether it is unreachable and probes still fail.
     fn is_refused(&self, avoided: &Avoided) -> bool {
-        let probe = self.scope.context.destinations.get(self.to).and_then(|destination| destination.probe);
-        avoided.is_unreachable() && probe.is_none_or(|probe| !probe.answered)
+        avoided.is_unreachable() && !self.scope.answers(self.to)
     }
 
     fn is_due(&self, avoided: &Avoided) -> bool {
         let destination = self.scope.context.destinations.get(self.to);
         // Probes may have become blocked in the meantime, so failed ones only delay a test.
         let delay = if self.is_refused(avoided) { 2 * P.patience } else { Duration::ZERO };
-        // Slowness shows only in the calls that a report finds in progress, so even its first test must be saved for.
-        let saved = avoided.since
-            + self.time_to_afford(if is_slow(avoided) && avoided.floor == 0.0 { COSTLIEST_TEST / 2.0 } else { 0.0 });
-        self.scope.now >= (avoided.due + delay).max(saved)
+        self.scope.now >= avoided.due + delay
             || destination.is_some_and(|it| avoided.generation.is_replaced_by(&it.endpoints))
     }
 
     /// The time in which the budget for tests pays for so many `calls` on each avoided path.
     fn time_to_afford(&self, calls: f64) -> Duration {
-        let seconds = calls.min(COSTLIEST_TEST) * self.avoided as f64 / (P.test_budget * self.rate.max(f64::EPSILON));
+        let seconds = calls.min(COSTLIEST_TEST) * self.avoided as f64 / (TEST_BUDGET * self.rate.max(f64::EPSILON));
         Duration::from_secs_f64(seconds.min(P.memory.as_secs_f64()))
     }
 
-    fn next_share(&self, path: &Path, avoided: &Avoided) -> f64 {
+    /// The share after a step that `added` so much.
+    fn next_share(&self, avoided: &Avoided, added: f64) -> f64 {
         if avoided.floor > 0.0 {
-            return (avoided.floor * P.growth).clamp(FIRST_SHARE.0, avoided.floor + LARGEST_STEP).min(1.0);
+            let cautious = (CAUTIOUS_STEP * self.scope.flow(self.to) / self.rate.max(0.1)).max(2.0 * added);
+            let room = self.scope.room(self.to, 0.0).filter(|_| !self.elsewhere_fails);
+            let cautious = room.map_or(cautious, |room| cautious.min(room / self.rate.max(0.1)));
+            let step = if avoided.overloaded { cautious } else { avoided.floor * (P.growth - 1.0) };
+            return (avoided.floor + step.clamp(FIRST_SHARE.0, LARGEST_STEP)).min(1.0);
         }
-        let (signal, good, bad) = self.hypotheses(path, avoided);
+        let (signal, good, bad) = self.hypotheses(avoided);
         let sample = -P.decision / Counts::at(signal, good, 1.0).favors(signal, good, bad);
-        (3.0 * sample / (self.rate.max(0.1) * P.window.as_secs_f64())).clamp(FIRST_SHARE.0, FIRST_SHARE.1)
+        let (least, most) = if avoided.is_slow() { FIRST_SLOW_SHARE } else { FIRST_SHARE };
+        (3.0 * sample / (self.rate.max(0.1) * P.window.as_secs_f64())).clamp(least, most)
     }
-}
-
-fn is_slow(avoided: &Avoided) -> bool {
-    matches!(avoided.evidence, Evidence::Latency { .. })
 }
 
 fn release(path: &mut Path, now: Duration) -> bool {

@@ -1,5 +1,5 @@
 //! Pools the evidence of many services about one destination, so that a zone's fault is also found where each service is
-//! too quiet to show it. The experiment is the same as for one service: a suspicion, a split, and a return in steps.
+//! too quiet to show it. The experiment is the same as for one service: a suspicion, a trial, and a return in steps.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,8 +18,10 @@ use crate::names::Locality;
 
 /// The strength of a pooled suspicion or verdict. Either moves many services, so it needs more than one service's verdict.
 const STRENGTH: f64 = 2.0 * P.verdict;
-/// The most that one service adds to a strength, or takes from it.
-const VOTE: f64 = STRENGTH / P.zone_services;
+/// The most that one service adds to a strength, or takes from it. So no single team's fault moves the others.
+const VOTE: f64 = STRENGTH / 5.0;
+/// The rise in error ratio that the pooled tests look for. Quiet services cannot show a smaller one in time.
+pub(super) const GAP: f64 = 0.1;
 /// The fraction of its share that a zone gets in its first test.
 const FIRST_TEST: f64 = 0.05;
 
@@ -63,7 +65,7 @@ pub(super) struct Covered {
 struct Vote {
     /// The strength with which it fails more than usual.
     unusual: f64,
-    /// The strength with which it fails more than the other side of a split.
+    /// The strength with which it fails more than the other side of a trial.
     worse: f64,
     /// Its calls, and those that they are compared with.
     calls: Counts,
@@ -83,7 +85,7 @@ impl Vote {
 /// The strength with which `calls` fail more than those that are `usual`.
 fn unusual(calls: Counts, usual: Counts) -> f64 {
     let usual = usual.level(Signal::Errors);
-    calls.favors(Signal::Errors, usual, usual + P.zone_gap)
+    calls.favors(Signal::Errors, usual, usual + GAP)
 }
 
 /// Whether the path's own recent calls show that it works.
@@ -93,7 +95,7 @@ pub(super) fn is_contradicted(path: &Path, service: Counts, now: Duration) -> bo
 
 /// The strength with which failures fall `here` rather than `there`, beyond what the numbers of calls explain.
 fn worse(here: Counts, there: Counts, usual: f64) -> f64 {
-    let (ratio, part) = (1.0 + P.zone_gap / usual.max(P.error_gap), here.finished / (here.finished + there.finished));
+    let (ratio, part) = (1.0 + GAP / usual.max(P.error_gap), here.finished / (here.finished + there.finished));
     let strength = here.failed * ratio.ln() - (here.failed + there.failed) * (1.0 + (ratio - 1.0) * part).ln();
     if there.finished > 0.0 { strength } else { 0.0 }
 }
@@ -134,14 +136,14 @@ impl Zones {
                 let state = zone.map_or(PathState::Healthy, |zone| zone.state);
                 let horizon = if state == PathState::Healthy { 2 * P.persistence } else { P.window };
                 // Earlier reports span the last change of shares.
-                let settled = zone.map_or(Duration::ZERO, |zone| zone.since + 2 * REPORTED);
+                let settled = zone.map_or(Duration::ZERO, |zone| zone.since + REPORTED);
                 let from = settled.max(now.saturating_sub(horizon));
                 let (calls, usual) =
                     (path.history.since(from), path.history.before(horizon.as_secs() as usize, Counts::default()));
                 let mut vote = Vote { unusual: unusual(calls, usual), calls, usual, ..Vote::default() };
                 if let Some(avoided) = &path.avoided {
                     // A service that has just found the fault by itself no longer has calls there.
-                    let found = matches!(avoided.evidence, Evidence::Errors { .. }) && avoided.cap() <= avoided.least;
+                    let found = matches!(avoided.evidence, Evidence::Errors { .. }) && avoided.cap() == 0.0;
                     if !found || now > avoided.since + P.window || state > PathState::Suspect {
                         continue;
                     }

@@ -6,6 +6,9 @@ use super::destinations::{Destination, LEAST, MOST, World};
 use crate::feedback::{CapacitySource, Estimate};
 use crate::names::Locality;
 
+/// The requests per second at which an endpoint is planned if its figure is only a guess.
+const UNLIMITED: f64 = 1e9;
+
 /// The capacities of a service. One figure is enough to infer the others, so either all ready destinations have one or
 /// none has.
 pub(super) struct Capacities {
@@ -16,6 +19,8 @@ pub(super) struct Capacities {
     pub(super) usable: Vec<f64>,
     /// Whether any capacity is known.
     pub(super) known: bool,
+    /// Whether all figures that are not inferred were learned.
+    only_learned: bool,
     drained: Supply,
     undrained: Supply,
 }
@@ -56,6 +61,7 @@ impl Capacities {
                 .map(|(destination, (rps, _))| (rps, destination.weight));
             known.reduce(|a, b| (a.0 + b.0, a.1 + b.1)).map(|(rps, weight)| rps / weight)
         };
+        let only_learned = mean(|source| source != CapacitySource::Learned).is_none();
         let per_weight = mean(|source| source == CapacitySource::Configured).or_else(|| mean(|_| true));
         for (destination, figure) in
             world.destinations.iter().zip(&mut figures).filter(|(destination, _)| destination.weight > 0.0)
@@ -78,13 +84,16 @@ impl Capacities {
             Supply {
                 ready: each(&|_, destination| f64::from(destination.ready)),
                 weight: each(&|_, destination| destination.weight),
-                capacity: each(&|at, _| figures[at].map_or(0.0, |(rps, _)| rps)),
+                capacity: each(&|at, destination| match figures[at] {
+                    Some((_, CapacitySource::Inferred)) if only_learned => UNLIMITED * destination.weight,
+                    figure => figure.map_or(0.0, |(rps, _)| rps),
+                }),
             }
         };
         let (drained, undrained) = (supply(|destination| destination.undrained()), supply(|_| 1.0));
         let usable = drained.capacity.iter().zip(&undrained.capacity);
         let usable = usable.map(|(left, whole)| if *left > 0.0 { *left } else { *whole }).collect();
-        Self { figures, usable, known: per_weight.is_some(), drained, undrained }
+        Self { figures, usable, known: per_weight.is_some(), only_learned, drained, undrained }
     }
 
     /// The supply, reduced by drains if `drains` is true.
@@ -94,6 +103,12 @@ impl Capacities {
 
     pub(super) fn is_configured(&self, destination: usize) -> bool {
         matches!(self.figures[destination], Some((_, CapacitySource::Configured)))
+    }
+
+    /// Whether the figure for `destination` is inferred from learned ones. An overload may have had a local cause, so that
+    /// serves for predictions, and limits no plan.
+    pub(super) fn is_guessed(&self, destination: usize) -> bool {
+        self.only_learned && matches!(self.figures[destination], Some((_, CapacitySource::Inferred)))
     }
 
     /// Whether the figure for `destination` was measured there.

@@ -31,7 +31,10 @@ pub(super) fn limits_of<'a>(
             Some((destination, Limit::Degraded { share: share.max(0.0) }))
         }
         Limit::Recovering { share } if share < 1.0 => Some((destination, Limit::Recovering { share: share.max(0.0) })),
-        Limit::Degraded { .. } | Limit::Recovering { .. } => None,
+        Limit::Failing { share } if share < 1.0 && !weighted => {
+            Some((destination, Limit::Failing { share: share.max(0.0) }))
+        }
+        Limit::Degraded { .. } | Limit::Recovering { .. } | Limit::Failing { .. } => None,
     })
 }
 
@@ -84,7 +87,8 @@ impl<'a> Capped<'a> {
     /// The destinations that may take the displaced load.
     fn receivers(&self, world: &World<'_>) -> Vec<TierGroups> {
         let tiers = self.source.tiers();
-        let within = tiers.partition_point(|tier| tier.rank <= reach(self.from));
+        let fails = (0..self.shares.len()).any(|it| matches!(self.source.limit(it), Some(Limit::Failing { .. })));
+        let within = tiers.partition_point(|tier| fails || tier.rank <= reach(self.from));
         let keeps_weights = |destination: usize| {
             let cluster = &world.destinations[destination].locality.cluster;
             let mut capped = world.destinations.iter().zip(&self.excess).filter(|(_, excess)| **excess > 0.0);

@@ -8,7 +8,7 @@ use super::flow::Stream;
 use super::limits::limits_of;
 use super::readiness::{Allocation, by_readiness};
 use super::tiers::{FAILOVER, FailoverOrder, Group, Layout, Rank, TierGroups, only};
-use crate::feedback::{CapacitySource, Feedback, Limit};
+use crate::feedback::{Feedback, Limit};
 use crate::names::Locality;
 
 /// The demand assumed for an idle source, in requests per second, because it still needs a split.
@@ -105,12 +105,12 @@ impl Source {
         !self.limits.is_empty()
     }
 
-    /// The destinations on its degraded and recovering paths, each with the cap on its unit's share.
+    /// The destinations on its capped paths, each with the cap on its unit's share.
     pub(super) fn caps(&self) -> impl Iterator<Item = (usize, f64)> {
-        self.limits.iter().enumerate().filter_map(|(destination, limit)| match limit {
-            Some(Limit::Degraded { share } | Limit::Recovering { share }) => Some((destination, *share)),
-            _ => None,
-        })
+        let limits = self.limits.iter().enumerate().filter_map(|(destination, limit)| Some((destination, (*limit)?)));
+        limits
+            .filter(|(_, limit)| *limit != Limit::Unreachable)
+            .map(|(destination, limit)| (destination, limit.share()))
     }
 
     pub(super) fn has_caps(&self) -> bool {
@@ -138,18 +138,6 @@ impl Source {
         }
     }
 
-    /// Whether a destination in its region has only a capacity inferred from one learned elsewhere. A single overload,
-    /// which may have been misread, is then no reason to leave the region.
-    fn has_untried_room(&self, capacities: &Capacities) -> bool {
-        let weights = &capacities.supply(self.drains).weight;
-        let at_home = self.tiers().iter().take_while(|tier| tier.rank < FAILOVER).flat_map(TierGroups::destinations);
-        let figures = at_home.filter(|destination| weights[*destination] > 0.0 && self.limit(*destination).is_none());
-        let sources = figures.filter_map(|destination| Some(capacities.figures[destination]?.1));
-        sources.clone().any(|it| it == CapacitySource::Inferred)
-            && sources.clone().all(|it| it != CapacitySource::Reported)
-            && capacities.figures.iter().flatten().all(|(_, it)| *it != CapacitySource::Configured)
-    }
-
     pub(super) fn by_readiness(&self, world: &World<'_>, capacities: &Capacities) -> Allocation {
         by_readiness(world, self.tiers(), capacities.supply(self.drains))
     }
@@ -166,12 +154,7 @@ impl Source {
             Rule::Readiness => (self.by_readiness(world, capacities), Vec::new()),
             Rule::Estimates => {
                 let Allocation { shares, overload } = self.by_readiness(world, capacities);
-                let mut streams = spilling(self.tiers(), &shares, self.rate(), &supply.weight);
-                if self.has_untried_room(capacities) {
-                    let at_home = streams.iter_mut().filter(|stream| stream.tiers[0].rank < FAILOVER);
-                    at_home.for_each(|stream| stream.restrict(FAILOVER - 1, |_| true));
-                }
-                (nothing(overload), streams)
+                (nothing(overload), spilling(self.tiers(), &shares, self.rate(), &supply.weight))
             }
             Rule::Configuration => {
                 let ready = self

@@ -173,12 +173,11 @@ impl<'a> Planner<'a> {
             unit.destinations.iter().fold(0.0, |sum, destination| sum + by_destination[*destination])
         };
         let supply = capacities.supply(true);
-        let carries = match self.rule {
-            Rule::Readiness => {
-                let not_terminating = destinations().map(|destination| f64::from(destination.not_terminating)).sum();
-                Carries::FractionOfLoad(fraction(world.policy, sum(&supply.ready), not_terminating))
-            }
-            Rule::Estimates | Rule::Configuration => Carries::RequestsPerSecond(sum(&supply.capacity) * world.target),
+        let carries = if self.rule == Rule::Readiness || unit.destinations.iter().any(|at| capacities.is_guessed(*at)) {
+            let not_terminating = destinations().map(|destination| f64::from(destination.not_terminating)).sum();
+            Carries::FractionOfLoad(fraction(world.policy, sum(&supply.ready), not_terminating))
+        } else {
+            Carries::RequestsPerSecond(sum(&supply.capacity) * world.target)
         };
         PlannedLocality {
             locality: unit.locality.clone(),
@@ -240,7 +239,8 @@ impl<'a> Planner<'a> {
     /// Why a unit of the first priority has its share.
     fn reason(&self, seen: &Seen, share: f64, taken: &[Taken<'_>]) -> Reason {
         let pressure = self.pressure(seen);
-        let capped = matches!(self.limit(seen), Some(Limit::Degraded { share: cap } | Limit::Recovering { share: cap }) if share > cap - NO_SHARE);
+        let capped =
+            self.limit(seen).is_some_and(|limit| limit != Limit::Unreachable && share > limit.share() - NO_SHARE);
         match self.drain(seen) {
             Some(drain) if self.source.drains => return Reason::Drained { drain },
             Some(drain) => return Reason::DrainedButLast { drain },

@@ -1,6 +1,7 @@
 //! The paths from one source locality, and the order in which each step evaluates them.
 
-mod splits;
+mod pooled;
+mod shifts;
 mod unreachable;
 
 use std::collections::BTreeSet;
@@ -8,24 +9,22 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use self::splits::Record;
-use super::Context;
-use super::capacity::{Capacity, Pressure};
-use super::counts::Counts;
-use super::endpoints::Generation;
-use super::history::prior;
-use super::model::{ClientKind, PathState, PathStatus, Sample, Source};
+use self::shifts::Relapse;
+use super::capacity::Inflow;
+use super::counts::{Counts, Signal};
+use super::model::{ClientKind, PathState, PathStatus, Sample};
 use super::parameters::{P, REPORTED};
+use super::path::PathMap;
 use super::recovery::{Avoided, Recovery};
-use super::split::{PathMap, Split};
+use super::scope::Scope;
+use super::shift::Shift;
 use super::stored::{Stored, is_default, pairs};
 use crate::feedback::{Limit, Mode, Modes};
-use crate::flat_map::FlatMap;
 use crate::names::Locality;
-use crate::plan::{PlannedLocality, Reason, Tier};
+use crate::plan::PlannedLocality;
 
-/// The round trip that is assumed between regions that the topology does not link.
-const UNKNOWN_ROUND_TRIP: Duration = Duration::from_millis(150);
+/// The time constant of a source's calls per second.
+const RATE_OVER: Duration = Duration::from_millis(1500);
 /// For how long after a restart plans may lack other clusters.
 const STARTING: Duration = Duration::from_secs(10);
 
@@ -41,26 +40,20 @@ pub(super) struct Paths {
     #[serde(default, skip_serializing_if = "is_default")]
     evaluated: Duration,
     #[serde(default, skip_serializing_if = "is_default")]
-    pub(super) split: Option<Box<Split>>,
+    pub(super) shift: Option<Box<Shift>>,
     #[serde(default, skip_serializing_if = "is_default")]
-    record: Record,
+    relapse: Option<Box<Relapse>>,
+    /// Whether calls may leave for regions that are no failover targets.
+    #[serde(default, skip_serializing_if = "is_default")]
+    region_fails: bool,
+    /// Calls per second.
+    #[serde(default, skip_serializing_if = "is_default")]
+    rate: f64,
     #[serde(default, skip_serializing_if = "is_default")]
     silent: bool,
     /// When it was read back.
     #[serde(default, skip_serializing_if = "is_default")]
     resumed: Option<Duration>,
-}
-
-/// One source's part of a step.
-pub(super) struct Scope<'a> {
-    pub(super) context: &'a Context<'a>,
-    pub(super) source: &'a Source<'a>,
-    /// The baselines of all of the service's paths.
-    pub(super) service: Counts,
-    pub(super) capacities: &'a FlatMap<Locality, Capacity>,
-    /// The destinations that some source of this cluster avoids.
-    pub(super) avoided: &'a BTreeSet<Locality>,
-    pub(super) now: Duration,
 }
 
 /// What a step found, apart from limits.
@@ -69,57 +62,15 @@ pub(super) struct Findings {
     pub(super) probe: BTreeSet<Locality>,
     /// Destinations that did badly at one share and do well at a lower one.
     pub(super) relieved: BTreeSet<Locality>,
-    /// Whether a shift made calls worse and was undone.
-    pub(super) undone: bool,
 }
 
 impl Stored for Paths {
     fn stored(&self) -> Self {
         Self {
             paths: self.paths.iter().map(|(to, path)| (to.clone(), Box::new(path.stored()))).collect(),
+            region_fails: self.region_fails,
             ..Self::default()
         }
-    }
-}
-
-impl Scope<'_> {
-    /// The localities that have ready endpoints.
-    fn usable(&self) -> impl Iterator<Item = &PlannedLocality> {
-        self.source.plan.priorities.iter().flatten().filter(|planned| planned.ready > 0)
-    }
-
-    /// Those of them that get traffic.
-    fn used(&self) -> impl Iterator<Item = &PlannedLocality> {
-        self.source.plan.priorities.iter().take(1).flatten().filter(|planned| planned.ready > 0 && planned.share > 0.0)
-    }
-
-    fn planned(&self, destination: &Locality) -> Option<&PlannedLocality> {
-        self.usable().find(|planned| planned.locality == *destination)
-    }
-
-    pub(super) fn prior(&self, destination: &Locality) -> Counts {
-        let from = &self.source.plan.client.region;
-        let link = || self.context.topology.link(from, &destination.region).map_or(UNKNOWN_ROUND_TRIP, |link| link.rtt);
-        prior(self.service, if *from == destination.region { Duration::ZERO } else { link() })
-    }
-
-    pub(super) fn hold_down(&self) -> Duration {
-        self.context.policy.locality.failback.hold_down
-    }
-
-    pub(super) fn generation(&self, destination: &Locality) -> Generation {
-        self.context.destinations.get(destination).map(|it| Generation::of(&it.endpoints)).unwrap_or_default()
-    }
-
-    fn pressure(&self, destination: &Locality, offered: f64) -> Pressure {
-        self.capacities.get(destination).map(|it| it.pressure(offered, self.capacities.values())).unwrap_or_default()
-    }
-
-    /// The share that would end the trouble that `destination` had with `share` of the source's `rate`, if overload can
-    /// explain it. A destination that serves almost nothing shows no capacity.
-    pub(super) fn relief(&self, destination: &Locality, share: f64, rate: f64) -> Option<f64> {
-        let fits = self.pressure(destination, share * rate).fits;
-        fits.filter(|fits| *fits >= 1.0 - P.total_failure).map(|fits| share * fits * P.relief)
     }
 }
 
@@ -131,9 +82,12 @@ impl Paths {
         if quiet && scope.now < self.evaluated + REPORTED && self.has_shares(scope) {
             return;
         }
-        self.record.age(scope.now.saturating_sub(std::mem::replace(&mut self.evaluated, scope.now)));
+        let elapsed = scope.now.saturating_sub(std::mem::replace(&mut self.evaluated, scope.now));
         self.follow_plan(scope);
         self.absorb(scope);
+        let latest: f64 = self.paths.values().map(|path| path.callers.latest(scope.now).issued).sum();
+        let weight = if self.rate > 0.0 { elapsed.div_duration_f64(RATE_OVER).min(1.0) } else { 1.0 };
+        self.rate += (latest - self.rate) * weight;
         if self.has_trouble() {
             self.add(scope.usable());
         } else {
@@ -142,17 +96,25 @@ impl Paths {
         if scope.context.modes.unreachable != Mode::Off {
             self.check_reach(scope, findings);
         }
-        self.recover(scope, findings);
-        self.advance_split(scope, findings);
-        if self.split.is_none() {
-            self.consider_split(scope, findings);
+        if self.has_trouble() {
+            self.recover(scope, findings);
+            if scope.context.modes.degraded == Mode::Enforce {
+                self.relieve_receivers(scope);
+            }
+            self.adopt_symptoms(scope);
+            // After a shift, the next one needs the new shares.
+            if self.shift.is_some() { self.advance_shift(scope, findings) } else { self.consider_shift(scope) }
         }
         self.follow_zones(scope);
+        // Just after a restart, the plan may lack localities.
+        if self.resumed.is_none_or(|at| scope.now >= at + STARTING) || !self.region_fails {
+            self.region_fails = self.has_trouble() && self.is_region_failing(scope);
+        }
     }
 
     /// Whether there is nothing to evaluate up to `until`, unless something new arrives.
     pub(super) fn is_quiet(&self, until: Duration) -> bool {
-        !self.silent && self.split.is_none() && self.paths.values().all(|path| path.is_quiet(until))
+        !self.silent && self.shift.is_none() && self.paths.values().all(|path| path.is_quiet(until))
     }
 
     /// Whether it holds nothing but the served shares.
@@ -162,7 +124,7 @@ impl Paths {
 
     /// Ends what needs calls, while the source has no subscribers.
     pub(super) fn pause(&mut self) {
-        self.split = None;
+        self.shift = None;
         for path in self.paths.values_mut() {
             path.pending.clear();
             (path.suspect, path.covered) = (None, None);
@@ -191,47 +153,39 @@ impl Paths {
 
     /// Whether a path is not healthy, or was not when its state was last logged.
     pub(super) fn has_trouble(&self) -> bool {
-        self.split.is_some() || self.paths.values().any(|path| path.is_troubled() || path.logged.is_some())
+        self.shift.is_some() || self.paths.values().any(|path| path.is_troubled() || path.logged.is_some())
     }
 
-    /// Whether the path to `destination` is not healthy.
-    pub(super) fn is_troubled(&self, destination: &Locality) -> bool {
-        self.is_split(destination) || self.paths.get(destination).is_some_and(|path| path.is_troubled())
+    /// Whether it moves calls, or tries to.
+    pub(super) fn has_limits(&self) -> bool {
+        self.shift.is_some() || self.paths.values().any(|path| path.cap().is_some())
     }
 
-    /// The source's calls per second.
-    fn rate(&self, now: Duration) -> f64 {
-        self.paths.values().map(|path| path.rate(now)).sum()
-    }
-
-    fn is_split(&self, destination: &Locality) -> bool {
-        self.split.as_ref().is_some_and(|split| split.capped.contains_key(destination))
-    }
-
-    /// The destinations to which the planner may move calls from a degraded path.
-    fn alternatives(&self, scope: &Scope<'_>) -> Vec<Locality> {
-        let allowed = scope.usable().filter(|planned| {
-            !planned.unhealthy
-                && !matches!(planned.tier, Tier::Distant | Tier::Weighted { .. })
-                && !matches!(planned.because, Reason::Drained { .. })
-                && self.paths.get(&planned.locality).is_none_or(|path| path.avoided.is_none())
-        });
-        allowed.map(|planned| planned.locality.clone()).collect()
+    /// Adds its calls to `destination`.
+    pub(super) fn add_inflow(&self, destination: &Locality, inflow: &mut Inflow, now: Duration) {
+        let Some(path) = self.paths.get(destination) else { return };
+        inflow.planned += path.share * self.rate;
+        inflow.calls += path.callers.latest(now);
+        inflow.troubled |= path.is_troubled() || self.shift.as_ref().is_some_and(|shift| shift.involves(destination));
+        inflow.displaced += path.displaced() * self.rate;
     }
 
     /// Takes over the served shares, and drops the limits that readiness or a change of mode makes obsolete.
     fn follow_plan(&mut self, scope: &Scope<'_>) {
-        let Modes { unreachable, degraded, .. } = scope.context.modes;
+        let (Modes { unreachable, degraded, .. }, has_limits) = (scope.context.modes, self.has_limits());
         self.add(scope.used());
         self.paths.retain(|to, path| {
             let planned = scope.planned(to);
             let before = std::mem::replace(&mut path.share, planned.map_or(0.0, |planned| planned.share));
-            // The planner is relieving it already, for instance by its configured capacity.
-            let cap = self.split.as_ref().and_then(|split| split.cap(to));
-            let relieved = || path.share + P.smallest_split < cap.unwrap_or(before) && scope.pressure(to, 0.0).unproven;
-            if path.suspect.is_some() && path.avoided.is_none() && relieved() {
-                path.start_over(scope.now);
-                self.split.take_if(|_| cap.is_some());
+            if path.share > before + P.largest_trial / 2.0
+                && self.shift.is_none()
+                && path.avoided.is_none()
+                && has_limits
+            {
+                path.restart(scope.now);
+            }
+            if !has_limits {
+                path.share_without_limits = path.share;
             }
             let applies = |avoided: &Avoided| match avoided.is_unreachable() {
                 true => unreachable != Mode::Off,
@@ -243,8 +197,7 @@ impl Paths {
             path.suspect.take_if(|_| degraded == Mode::Off);
             planned.is_some() || self.resumed.is_some_and(|at| scope.now < at + STARTING)
         });
-        self.split
-            .take_if(|split| degraded != Mode::Enforce || split.capped.keys().any(|to| !self.paths.contains_key(to)));
+        self.shift.take_if(|_| degraded != Mode::Enforce);
     }
 
     fn absorb(&mut self, scope: &Scope<'_>) {
@@ -258,7 +211,9 @@ impl Paths {
         let issued: f64 = reports.filter(follows).map(|sample| sample.issued as f64).sum();
         for (to, path) in self.paths.iter_mut() {
             path.miss_calls(issued, now);
-            if path.absorb(usual_latency, self.split.is_some(), now) && scope.context.modes.degraded != Mode::Off {
+            if path.absorb(usual_latency, self.shift.as_ref().map(|shift| shift.signal()), now)
+                && scope.context.modes.degraded != Mode::Off
+            {
                 path.examine(scope.prior(to), now);
             } else if path.suspect.is_some() && path.history.since(now.saturating_sub(STARTING)) == Counts::default() {
                 path.suspect = None;
@@ -279,10 +234,16 @@ impl Paths {
             let recovery = Recovery {
                 to,
                 scope,
-                elsewhere: others().map(|(_, path)| path.history.since(*since)).sum(),
-                usually_elsewhere: if usually.finished > 0.0 { usually } else { scope.service },
-                rate: self.rate(scope.now),
+                elsewhere: others().map(|(_, path)| path.history.since(since.saturating_sub(REPORTED / 2))).sum(),
+                usual_errors: if usually.finished > 0.0 { usually } else { scope.service }.level(Signal::Errors),
+                rate: self.rate,
                 avoided: avoided.len(),
+                elsewhere_fails: self.paths.iter().any(|(other, path)| {
+                    other != to
+                        && path.share > P.after_tie.0
+                        && path.callers.latest(scope.now).level(Signal::Errors) > 0.5
+                }),
+                is_rescued: self.paths.values().any(|path| path.displaced() > P.after_tie.0 && !path.is_unreachable()),
             };
             if self.paths.get_mut(to).is_some_and(|path| recovery.advance(path)) {
                 findings.relieved.insert(to.clone());
@@ -293,11 +254,17 @@ impl Paths {
     /// The limits of this source's paths.
     pub(super) fn limits(&self, modes: Modes) -> impl Iterator<Item = (&Locality, Limit)> {
         self.paths.iter().filter_map(move |(to, path)| {
-            let split = || self.split.as_ref().and_then(|split| split.cap(to));
-            match &path.avoided {
-                Some(avoided) => is_enforced(avoided, modes).then(|| (to, avoided.limit())),
-                None => Some((to, Limit::Degraded { share: split().or_else(|| path.covered.as_ref()?.cap)? })),
-            }
+            let shifted = self.shift.as_ref().and_then(|shift| shift.cap(to, &self.paths));
+            let is_sampled = self.shift.as_ref().is_some_and(|shift| shift.sampled.contains_key(to));
+            let share = if is_sampled { shifted } else { shifted.into_iter().chain(path.cap()).reduce(f64::min) }?;
+            let limit = match path.avoided.as_ref().filter(|avoided| avoided.is_unreachable()) {
+                Some(avoided) if !is_enforced(avoided, modes) => return None,
+                Some(_) if share == 0.0 => Limit::Unreachable,
+                Some(_) => Limit::Recovering { share },
+                None if self.region_fails => Limit::Failing { share },
+                None => Limit::Degraded { share },
+            };
+            Some((to, limit))
         })
     }
 
@@ -310,12 +277,18 @@ impl Paths {
         now: Duration,
     ) -> Option<PathStatus> {
         let path = self.paths.get(destination)?;
-        let split = self.split.as_ref().and_then(|split| Some((split, split.capped.get(destination)?)));
+        let shifted = self.shift.as_ref().and_then(|shift| {
+            let sampled = shift.sampled.get(destination).filter(|_| path.covered.is_none()).map(|it| it.since);
+            Some((shift, shift.origins.get(destination).copied().or(sampled)?))
+        });
         let (state, evidence, since, share_before, enforced) =
-            match (&path.avoided, split, &path.covered, &path.suspect) {
+            match (&path.avoided, shifted, &path.covered, &path.suspect) {
                 (Some(it), ..) => (it.state(), it.evidence, it.since, it.share_before, is_enforced(it, modes)),
+                (_, Some((it, since)), ..) if it.confirmed => {
+                    (PathState::Degraded, it.evidence(), since, it.share_before(destination), true)
+                }
                 (_, Some((it, since)), ..) => {
-                    (PathState::Suspect, it.symptom.comparison.evidence(), *since, it.share_before(destination), true)
+                    (PathState::Suspect, it.symptom.comparison.evidence(), since, it.share_before(destination), true)
                 }
                 (.., Some(it), _) => (it.state, it.evidence, it.since, it.share_before, it.cap.is_some()),
                 (.., Some(it)) => (PathState::Suspect, it.symptom.comparison.evidence(), it.since, it.share, false),

@@ -1,10 +1,13 @@
 //! Finds a source's unreachable paths.
 
-use super::{Findings, Paths, Scope};
+use super::{Findings, Paths};
 use crate::estimate::counts::{Counts, Signal};
+use crate::estimate::history::PERSISTENT;
 use crate::estimate::model::{Evidence, PathState};
+use crate::estimate::parameters::P;
 use crate::estimate::path::Path;
 use crate::estimate::recovery::Avoided;
+use crate::estimate::scope::Scope;
 
 impl Paths {
     /// Marks the paths that neither calls nor probes reach, and asks for probes where there are symptoms.
@@ -14,6 +17,8 @@ impl Paths {
         let unreachable = |path: &Path| path.avoided.as_ref().is_some_and(|it| it.state() == PathState::Unreachable);
         // One cut often takes several localities. Checking the standbys saves trying them in turn.
         let outage = self.paths.values().any(|path| unreachable(path) && path.reach.failing_for(now).is_some());
+        let is_troubled = |path: &Path| path.suspect.is_some() || path.reach.failing_for(now).is_some();
+        let urgent = self.paths.values().any(|path| path.share > P.largest_trial && is_troubled(path));
         let mut found = false;
         for (to, path) in self.paths.iter_mut() {
             let probe = scope.context.destinations.get(to).and_then(|destination| destination.probe);
@@ -23,7 +28,7 @@ impl Paths {
             }
             let used = path.share > 0.0;
             let unused = path.reach.is_idle(now) && (outage || (used && scope.source.silent));
-            let usual_errors = || path.usual(Counts::default()).level(Signal::Errors).min(0.9);
+            let usual_errors = || path.history.before(PERSISTENT, Counts::default()).level(Signal::Errors).min(0.9);
             let unanswered = unused || (used && path.reach.is_unanswered(usual_errors, now));
             if unanswered && !unreachable(path) && probe.is_some_and(|probe| path.reach.is_refuted_by(&probe, now)) {
                 let earlier = path.avoided.as_ref().map(|avoided| (avoided.since, avoided.share_before));
@@ -31,11 +36,11 @@ impl Paths {
                 let (since, share) = earlier.or(suspected).unwrap_or((now, path.share));
                 let avoided = Avoided::new(Evidence::NoConnection, since, share, scope.generation(to));
                 path.avoid(avoided, scope.hold_down(), now);
-                self.split.take_if(|split| split.capped.contains_key(to));
+                self.shift.iter_mut().for_each(|shift| _ = shift.sampled.remove(to));
                 found = true;
             }
             let symptoms = unanswered || path.suspect.is_some() || (used && path.is_backing_up(|| scope.prior(to)));
-            if (symptoms || unreachable(path)) && path.reach.wants_probe(now) {
+            if (symptoms || unreachable(path)) && path.reach.wants_probe(urgent && unreachable(path), now) {
                 findings.probe.insert(to.clone());
             }
         }

@@ -61,7 +61,7 @@ fn a_small_zone_spills_once_its_capacity_is_learned() {
 fn a_failover_does_not_crush_a_small_region() {
     let mut world = World::new();
     world.endpoints(ZONE, 0, 10).endpoints(NEXT, 0, 10).endpoints(WEST, 1, 1).endpoints(WEST_B, 1, 1);
-    world.endpoints(EUROPE, 50, 50).endpoints(EUROPE_B, 50, 50).learned(WEST, 100.0);
+    world.endpoints(EUROPE, 50, 50).endpoints(EUROPE_B, 50, 50).learned(WEST, 100.0).learned(WEST_B, 100.0);
     check_peak(world.demand(ZONE, 1860.0), 80.0);
     // The failover weights apply while nothing is overloaded.
     world.demand(ZONE, 200.0).check(&[(WEST, 0.35), (EUROPE, 0.15)]);
@@ -160,8 +160,8 @@ fn estimates_only_add_to_the_readiness_rule() {
 #[test]
 fn estimates_leave_the_region_only_for_failover_targets() {
     let mut world = World::new();
-    // And only once each of its zones has been overloaded.
-    world.learned(ZONE, 100.0).demand(ZONE, 3200.0).check(&[(ZONE, 0.5), (NEXT, 0.5)]);
+    // And only once each of its zones has been overloaded: a learned figure limits no other locality.
+    world.learned(ZONE, 100.0).demand(ZONE, 3200.0).check(&[(ZONE, 0.25), (NEXT, 0.75)]);
     world.learned(NEXT, 100.0).check(&[(ZONE, 0.25), (NEXT, 0.25), (WEST, 0.175), (EUROPE, 0.075)]);
     world.topology.failover.clear();
     world.check(&[(ZONE, 0.5), (NEXT, 0.5)]);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::pacing::{BEHIND_GATEWAYS, Run, west_behind_gateways};
 use super::world::{EUROPE, EUROPE_B, NEXT, WEST, WEST_B, World, ZONE, cluster, failover, find, ladder, locality};
-use crate::feedback::Limit::{Degraded, Recovering, Unreachable};
+use crate::feedback::Limit::{Degraded, Failing, Recovering, Unreachable};
 use crate::plan::Reason;
 use crate::policy::WeightedCluster;
 use crate::view::Liveness;
@@ -262,4 +262,15 @@ fn limits_survive_a_restart() {
     run.world.feedback.limits.clear();
     run.restart();
     run.check(&[(ZONE, 1.0)]);
+}
+
+#[test]
+fn only_a_region_that_fails_altogether_is_left_without_a_failover_target() {
+    let mut world = World::new();
+    world.topology.failover.clear();
+    world.cap(ZONE, 0.0).cap(NEXT, 0.0).check(&[(WEST, 0.0)]);
+    let failing = Failing { share: 0.0 };
+    world.limit(ZONE, failing).limit(NEXT, failing).check(&[(ZONE, 0.0), (NEXT, 0.0), (WEST, 0.5)]);
+    let json = serde_json::to_value(failing).unwrap();
+    assert_eq!((&json["state"], serde_json::from_value(json.clone()).ok()), (&"degraded".into(), Some(failing)));
 }

@@ -199,11 +199,18 @@ fn a_slow_shared_database() {
 }
 
 #[test]
-fn quota_errors_stay_in_the_region_without_a_failover_target() {
-    each_seed(|seed| {
-        let mut run = Run::new(World::new(&[&[3, 3], &[3, 3]], &[], seed).with_callers(0, 1, 100.0));
-        run.run(60.0).world.links.insert((0, 0), failing(1.0));
-        expect!(run, run.run(120.0).fraction(0.0..180.0, |calls| calls.by_zone[2] + calls.by_zone[3]), == 0.0);
-        Ok(())
-    });
+fn without_a_failover_target_a_region_is_left_only_if_it_fails_nearly_every_call() {
+    for (errors, left) in [(0.6, 0.0..=0.0), (1.0, 0.99..=1.0)] {
+        each_seed(|seed| {
+            let mut run = Run::new(World::new(&[&[3, 3], &[3, 3]], &[], seed).with_callers(0, 1, 100.0));
+            run.run(60.0).world.links.insert((0, 0), failing(errors));
+            let abroad = run.run(120.0).fraction(68.0..180.0, |calls| calls.by_zone[2] + calls.by_zone[3]);
+            expect!(run, left.contains(&abroad), == true);
+            run.restart();
+            expect!(run, run.run(20.0).success(180.0..200.0), >= 0.9 * left.start());
+            run.world.links.clear();
+            expect!(run, run.run(300.0).log.last().unwrap().shares[0], == 1.0);
+            Ok(())
+        });
+    }
 }

@@ -163,16 +163,19 @@ fn clients_start_during_the_fault() {
 }
 
 #[test]
-fn tests_cost_at_most_half_a_percent_and_a_healed_path_is_back_in_5_minutes() {
-    for fault in [DROPPED, failing(1.0), failing(0.3), SLOW] {
+fn tests_cost_little_and_a_healed_path_is_back_within_minutes() {
+    // A slow path gets larger tests, and fewer.
+    for (fault, cost, back) in
+        [(DROPPED, 0.005, 300.0), (failing(1.0), 0.005, 300.0), (failing(0.3), 0.005, 300.0), (SLOW, 0.02, 450.0)]
+    {
         each_seed(|seed| {
             let mut run = warm(World::standard(25.0, seed));
             run.world.zones[0].fault = fault;
             let lasts = run.world.random.between(600.0, 900.0);
             let healed = run.run(lasts).time();
-            expect!(run, run.fraction(60.0..healed, |calls| calls.by_zone[0]), <= 0.005);
+            expect!(run, run.fraction(60.0..healed, |calls| calls.by_zone[0]), <= cost);
             run.world.zones[0].fault = Fault::default();
-            run.run(300.0);
+            run.run(back);
             expect!(run, run.log.last().unwrap().shares[0], == 1.0);
             Ok(())
         });
@@ -292,13 +295,28 @@ fn a_shift_that_overloads_the_other_zone_is_undone() {
 }
 
 #[test]
-fn slowness_removes_at_most_half_of_the_endpoints() {
+fn a_load_that_was_reached_seconds_before_a_fault_is_no_overload() {
+    for steady in [6.5, 8.0] {
+        each_seed(|seed| {
+            let mut run = Run::new(World::standard(50.0, seed));
+            run.run(1.5).world.callers[0].rate = 900.0;
+            run.run(steady).world.zones[0].fault = SLOW;
+            let from = run.time() + 12.0;
+            expect!(run, run.run(30.0).fraction(from..from + 18.0, |calls| calls.by_zone[0]), <= 0.2);
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn slowness_moves_only_as_many_calls_as_fit() {
     each_seed(|seed| {
-        let mut run = warm(World::new(&[&[8, 2]], &[], seed).with_callers(0, 1, 100.0));
+        let mut run = warm(World::new(&[&[8, 2]], &[], seed).with_capacity(25.0).with_callers(0, 1, 100.0));
         run.world.zones[0].fault = SLOW;
-        // At most five of the zone's eight pods, half of the service's ten, may be avoided.
+        // The other zone has room for half of the calls.
         let kept = run.run(120.0).fraction(60.0..150.0, |calls| calls.by_zone[0]);
-        expect!(run, (0.35..0.5).contains(&kept), == true);
+        expect!(run, (0.5..0.7).contains(&kept), == true);
+        expect!(run, run.success(30.0..150.0), >= 0.999);
         Ok(())
     });
 }

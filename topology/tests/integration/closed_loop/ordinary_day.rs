@@ -186,7 +186,7 @@ fn an_ordinary_day() {
         let left = |zones: usize| calls.by_zone[zones..].iter().sum::<u64>() as f64 / calls.started as f64;
         let is_false =
             run.transitions.iter().any(|(_, it)| it.state == PathState::Degraded) || !run.feedback.estimates.is_empty();
-        let away: Vec<f64> = run.log.iter().map(|moment| if moment.shares[0] <= 0.9 { DT } else { 0.0 }).collect();
+        let away = Vec::from_iter(run.log.iter().map(|moment| if moment.least_at_home <= 0.9 { DT } else { 0.0 }));
         let minutes = away.windows((60.0 / DT) as usize).step_by(4);
         let is_long = rate >= 25.0 && minutes.into_iter().any(|minute| minute.iter().sum::<f64>() >= 30.0);
         ([left(1), left(2)], rate >= 25.0, [is_false, is_long].map(|is| is.then(|| run.story())))

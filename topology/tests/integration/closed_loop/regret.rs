@@ -1,44 +1,48 @@
 //! Runs each random history with the controller, with `Off`, and with a chooser that knows the truth. Harm is what fails
 //! beyond `Off`. Benefit is the part of the chooser's gain that the controller gets.
 
+use std::collections::BTreeMap;
+
 use portolan_topology::feedback::Mode;
 
-use super::chooser::choose;
+use super::chooser::{choose, spare_room};
 use super::for_seeds;
 use super::history::History;
 use super::run::Run;
 use super::world::{DT, World};
 
-/// The expected calls per second and failures of each zone's callers, in each step from the first event on.
+/// The expected calls and failures from the first event on.
 #[derive(Default)]
-struct Failures(Vec<Vec<(f64, f64)>>);
+struct Failures {
+    calls: f64,
+    failed: f64,
+    /// By zone: the steps in which most of its calls failed, while zones that work had room for them.
+    outages: BTreeMap<usize, Vec<u64>>,
+}
 
 impl Failures {
-    fn record(&mut self, world: &World) {
-        let mut zones = vec![(0.0, 0.0); world.zones.len()];
-        for caller in &world.callers {
-            zones[caller.zone] = (zones[caller.zone].0 + caller.rate, zones[caller.zone].1 + caller.failures());
+    fn record(&mut self, world: &World, step: u64) {
+        for zone in 0..world.zones.len() {
+            let callers = world.callers.iter().filter(|caller| caller.zone == zone);
+            let (calls, failed) = callers.fold((0.0, 0.0), |sum, it| (sum.0 + it.rate, sum.1 + it.failures()));
+            (self.calls, self.failed) = (self.calls + calls, self.failed + failed);
+            if calls >= 25.0 && failed > calls / 2.0 && spare_room(world, zone) >= failed {
+                self.outages.entry(zone).or_default().push(step);
+            }
         }
-        self.0.push(zones);
     }
 
     fn ratio(&self) -> f64 {
-        let (calls, failed) = self.0.iter().flatten().fold((0.0, 0.0), |sum, it| (sum.0 + it.0, sum.1 + it.1));
-        failed / calls
+        self.failed / self.calls
     }
 
-    /// The longest time in which most of some zone's calls fail, while under a quarter do for the `chooser`. Only two good
-    /// seconds in a row end it.
-    fn longest_outage(&self, chooser: &Self) -> f64 {
-        let longest = |zone: usize| {
-            let is_avoidable = |step: &usize| {
-                let ((calls, failed), (_, unavoidable)) = (self.0[*step][zone], chooser.0[*step][zone]);
-                calls >= 25.0 && failed > calls / 2.0 && unavoidable < calls / 4.0
-            };
-            let steps: Vec<usize> = (0..self.0.len()).filter(is_avoidable).collect();
-            steps.chunk_by(|a, b| (b - a) as f64 * DT <= 2.0).map(<[usize]>::len).max().unwrap_or(0)
-        };
-        (0..self.0[0].len()).map(longest).max().unwrap_or(0) as f64 * DT
+    /// Its seconds, its zone and its start. Only two good seconds in a row end an outage.
+    fn longest_outage(&self) -> (f64, usize, f64) {
+        let all = self.outages.iter().flat_map(|(zone, steps)| {
+            steps.chunk_by(|a, b| (b - a) as f64 * DT <= 2.0).map(|steps| (steps.len(), *zone, steps[0]))
+        });
+        let (steps, zone, first) = all.max().unwrap_or_default();
+        (steps as f64 * DT, zone, first as f64 * DT)
     }
 }
 
@@ -50,7 +54,7 @@ fn with_mode(seed: u64, mode: Mode) -> (Failures, Run) {
         history.apply(&mut run.world, step as f64 * DT);
         run.run(DT);
         if history.steps().contains(&step) {
-            failures.record(&run.world);
+            failures.record(&run.world, step);
         }
     }
     (failures, run)
@@ -62,7 +66,7 @@ fn with_chooser(seed: u64) -> Failures {
     for step in history.steps() {
         history.apply(&mut world, step as f64 * DT);
         world.step(step, &choose(&world), |_, _, _| {});
-        failures.record(&world);
+        failures.record(&world, step);
     }
     failures
 }
@@ -73,15 +77,14 @@ struct Regret {
     on: f64,
     off: f64,
     best: f64,
-    /// Seconds.
-    outage: f64,
+    outage: (f64, usize, f64),
 }
 
 impl Regret {
     fn of(seed: u64) -> Self {
         let ([on, off], chooser) = ([Mode::Enforce, Mode::Off].map(|mode| with_mode(seed, mode).0), with_chooser(seed));
         let best = chooser.ratio().min(off.ratio()).min(on.ratio());
-        Self { on: on.ratio(), off: off.ratio(), best, outage: on.longest_outage(&chooser) }
+        Self { on: on.ratio(), off: off.ratio(), best, outage: on.longest_outage() }
     }
 
     fn is_harmed(&self) -> bool {
@@ -112,12 +115,13 @@ fn regret() {
     let gain = |of: fn(&Regret) -> f64| all.iter().map(|(_, it)| it.off - of(it)).sum::<f64>();
     let benefit = gain(|it| it.on) / gain(|it| it.best).max(f64::MIN_POSITIVE);
     let harmed = Vec::from_iter(all.iter().filter(|(_, it)| it.is_harmed()).map(|(seed, _)| *seed));
-    all.sort_by(|a, b| b.1.outage.total_cmp(&a.1.outage));
-    let long = Vec::from_iter(all.iter().take_while(|(_, it)| it.outage > 10.0).map(|(seed, it)| (*seed, it.outage)));
+    all.sort_by(|a, b| b.1.outage.0.total_cmp(&a.1.outage.0));
+    let long =
+        Vec::from_iter(all.iter().take_while(|(_, it)| it.outage.0 > 10.0).map(|(seed, it)| (*seed, it.outage.0)));
     println!("Of {} histories, {} are worse than with Off: {harmed:?}", all.len(), harmed.len());
     println!(
         "Longest avoidable outage: {} s at the 99th percentile; over 10 s: {long:?}",
-        all[all.len() / 100].1.outage
+        all[all.len() / 100].1.outage.0
     );
     println!("Benefit: {:.1}%", 100.0 * benefit);
     assert!(100 * harmed.len() <= all.len(), "{}", story(harmed[0]));

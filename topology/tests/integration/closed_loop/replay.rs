@@ -55,7 +55,7 @@ fn a_recording_stays_within_its_budget() {
 }
 
 #[test]
-fn only_a_recording_has_the_state_of_a_running_split() {
+fn only_a_recording_has_the_state_of_a_running_shift() {
     let mut run = Run::new(two_busy_zones(100.0, 1));
     run.run(40.0).world.zones[0].fault = SLOW;
     while run.paths().is_empty() {

@@ -26,6 +26,8 @@ pub struct Moment {
     pub calls: Vec<Calls>,
     /// The first zone's shares.
     pub shares: Vec<f64>,
+    /// The least share that any zone's callers keep in their zone.
+    pub least_at_home: f64,
     pub utilization: Vec<f64>,
 }
 
@@ -162,7 +164,8 @@ impl Run {
         }
         if self.keep_log {
             let utilization = self.world.zones.iter().map(|zone| zone.utilization()).collect();
-            self.log.push(Moment { calls, shares: self.shares[0].clone(), utilization });
+            let least_at_home = self.plans.keys().map(|zone| self.shares[*zone][*zone]).fold(1.0, f64::min);
+            self.log.push(Moment { calls, shares: self.shares[0].clone(), least_at_home, utilization });
         }
         self.step += 1;
     }

@@ -38,12 +38,13 @@ fn detection_time() {
     for seed in seeds().chain([1856]) {
         let (world, rate) = random_world(seed);
         let slow = Fault { delay: (20.0 * world.latency).max(0.2), ..Fault::default() };
-        // With the seconds in which 0.1.2 leaves 95% of such faults, from 25 and from 500 calls a second.
+        // With the seconds in which 0.1.2 leaves 95% of such faults, from 25 and from 500 calls a second. Partial faults
+        // may take twice that, because harm outranks speed.
         let kinds = [
             ("packets dropped", DROPPED, [2.0, 1.75]),
             ("all fail", failing(1.0), [3.25, 3.0]),
-            ("30% fail", failing(0.3), [13.25, 6.25]),
-            ("slow", slow, [7.75, 7.0]),
+            ("30% fail", failing(0.3), [2.0 * 13.25, 2.0 * 6.25]),
+            ("slow", slow, [2.0 * 7.75, 2.0 * 7.0]),
         ];
         let rates = ["1 to 25", "25 to 500", "500 to 10,000"][usize::from(rate >= 25.0) + usize::from(rate >= 500.0)];
         let mut run = Run::new(world);
@@ -106,13 +107,13 @@ fn false_shifts() {
         let shifts = run.transitions.iter().filter(|(_, it)| {
             it.enforced && it.share_before == 1.0 && matches!(it.state, PathState::Suspect | PathState::Unreachable)
         });
-        // A service with many errors and no baseline gets one split, by design.
+        // A service with many errors and no baseline gets one trial, by design.
         let expected = usize::from(run.world.everywhere.errors >= 0.02);
         let shifts: Vec<_> = shifts.collect();
         first_sight += shifts.len().min(expected);
         later.extend(shifts.iter().skip(expected).map(|(at, _)| format!("seed {seed} at {at}{}", run.story())));
     }
     let days = seeds().count() as f64 * hours / 24.0;
-    println!("{} false shifts in {days:.1} service-days, and {first_sight} splits at first sight", later.len());
+    println!("{} false shifts in {days:.1} service-days, and {first_sight} trials at first sight", later.len());
     assert!((later.len() as f64) < 0.01 * days, "{}", later[0]);
 }

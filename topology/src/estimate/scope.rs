@@ -1,0 +1,148 @@
+//! One source's surroundings in a step: its plan, and how much its destinations can take.
+
+use std::time::Duration;
+
+use super::Context;
+use super::capacity::Capacity;
+use super::counts::{Counts, Signal};
+use super::endpoints::Generation;
+use super::history::{PRIOR_LATENCY, prior};
+use super::model::Source;
+use super::parameters::P;
+use super::path::Path;
+use crate::flat_map::FlatMap;
+use crate::names::Locality;
+use crate::plan::PlannedLocality;
+
+/// The round trip that is assumed between regions that the topology does not link.
+const UNKNOWN_ROUND_TRIP: Duration = Duration::from_millis(150);
+
+pub(super) struct Scope<'a> {
+    pub(super) context: &'a Context<'a>,
+    pub(super) source: &'a Source<'a>,
+    /// The baselines of all of the service's paths.
+    pub(super) service: Counts,
+    pub(super) capacities: &'a FlatMap<Locality, Capacity>,
+    /// The number of this cluster's sources that are moving calls, at least 1. They share each destination's room.
+    pub(super) movers: f64,
+    pub(super) now: Duration,
+}
+
+impl Scope<'_> {
+    /// The localities that have ready endpoints.
+    pub(super) fn usable(&self) -> impl Iterator<Item = &PlannedLocality> {
+        self.source.plan.priorities.iter().flatten().filter(|planned| planned.ready > 0)
+    }
+
+    /// Those of them that get traffic.
+    pub(super) fn used(&self) -> impl Iterator<Item = &PlannedLocality> {
+        self.source.plan.priorities.iter().take(1).flatten().filter(|planned| planned.ready > 0 && planned.share > 0.0)
+    }
+
+    pub(super) fn planned(&self, destination: &Locality) -> Option<&PlannedLocality> {
+        self.usable().find(|planned| planned.locality == *destination)
+    }
+
+    pub(super) fn is_in_region(&self, destination: &Locality) -> bool {
+        destination.region == self.source.plan.client.region
+    }
+
+    /// In seconds.
+    pub(super) fn round_trip(&self, destination: &Locality) -> f64 {
+        let link = self.context.topology.link(&self.source.plan.client.region, &destination.region);
+        if self.is_in_region(destination) { 0.0 } else { link.map_or(UNKNOWN_ROUND_TRIP, |it| it.rtt).as_secs_f64() }
+    }
+
+    pub(super) fn prior(&self, destination: &Locality) -> Counts {
+        prior(self.service, self.round_trip(destination))
+    }
+
+    pub(super) fn hold_down(&self) -> Duration {
+        self.context.policy.locality.failback.hold_down
+    }
+
+    pub(super) fn generation(&self, destination: &Locality) -> Generation {
+        self.context.destinations.get(destination).map(|it| Generation::of(&it.endpoints)).unwrap_or_default()
+    }
+
+    /// Whether the last probe of `destination` was answered.
+    pub(super) fn answers(&self, destination: &Locality) -> bool {
+        self.context.destinations.get(destination).and_then(|it| it.probe).is_some_and(|probe| probe.answered)
+    }
+
+    /// Whether these `calls` to `destination` wait far longer than the service's calls do.
+    pub(super) fn are_queued(&self, destination: &Locality, calls: Counts) -> bool {
+        let typical =
+            if self.service.issued < P.suspicion { PRIOR_LATENCY / 2.0 } else { self.service.without_streams() };
+        let round_trip = self.round_trip(destination);
+        let usual = 1.5 * (typical + round_trip);
+        // Refused calls do not wait.
+        let accepted = Counts { issued: (calls.issued - calls.failed).max(calls.issued / 2.0), ..calls };
+        let queued = usual + 2.5 * typical + round_trip.max(2.0 * P.latency_gap);
+        accepted.favors(Signal::Latency, usual, queued) >= P.decision
+    }
+
+    /// The highest load per endpoint that any of the service's destinations has carried. It sizes steps, and limits nothing.
+    fn proven(&self) -> f64 {
+        self.capacities.values().map(Capacity::proven).fold(0.0, f64::max)
+    }
+
+    /// The weight of the endpoints of `destination`, and their load. Gateways hide both.
+    fn load(&self, destination: &Locality) -> Option<(f64, f64)> {
+        let it = self.context.destinations.get(destination).filter(|it| it.weight > 0.0)?;
+        Some((it.weight, self.capacities.get(destination).map_or(it.remote_load / it.weight, Capacity::load)))
+    }
+
+    /// The calls per second of all sources to `destination`, or 0 if they are not known.
+    pub(super) fn flow(&self, destination: &Locality) -> f64 {
+        self.load(destination).map_or(0.0, |(weight, load)| weight * load)
+    }
+
+    /// Whether overload is the likely cause if calls to `destination` queue.
+    pub(super) fn is_unproven(&self, destination: &Locality) -> bool {
+        self.capacities.get(destination).is_some_and(|it| {
+            // Before anything is proven, a destination that serves almost nothing shows no capacity.
+            let is_known = self.proven() > 0.0 || it.served() > (1.0 - P.total_failure) * it.load();
+            it.load() > 0.0 && it.is_unproven() && 2.0 * it.load() >= self.proven() && is_known
+        })
+    }
+
+    /// Whether `destination` has been overloaded before.
+    pub(super) fn is_learned(&self, destination: &Locality) -> bool {
+        self.capacities.get(destination).is_some_and(Capacity::is_learned)
+    }
+
+    /// Whether calls queue on `path` and fewer are served than arrive. A cold cache only makes them slow.
+    pub(super) fn falls_behind(&self, destination: &Locality, path: &Path) -> bool {
+        let (latest, usual) = (path.callers.latest(self.now), self.service.level(Signal::Errors));
+        let lacks = |calls: Counts| {
+            let expected = calls.issued * (1.0 - usual);
+            expected - calls.succeeded() > P.hint * (1.0 + path.callers.unheld(self.now) + calls.issued * usual).sqrt()
+        };
+        let is_recent = self.now < path.run.since + P.window / 3;
+        path.has_reported(self.now)
+            && self.are_queued(destination, latest)
+            && (lacks(latest) || lacks(if is_recent { path.run.calls } else { path.history.last(8) }))
+    }
+
+    /// Whether `destination` has more load than any of the service's destinations has carried.
+    pub(super) fn is_beyond_proof(&self, destination: &Locality) -> bool {
+        self.proven() > 0.0 && self.load(destination).is_some_and(|(_, load)| load > self.proven())
+    }
+
+    /// The calls per second that this source may add to `destination` in one step, to spare them a symptom of this `severity`.
+    pub(super) fn room(&self, destination: &Locality, severity: f64) -> Option<f64> {
+        let ((weight, load), proven) = (self.load(destination)?, self.proven());
+        let most = load.max(proven) * (1.0 + severity.clamp(P.unproven_step.0, P.unproven_step.1));
+        (proven > 0.0).then(|| (most - load) * weight / self.movers)
+    }
+
+    /// The fractions of its load, and of the load that limits have moved there, by which `destination` is overloaded, if it is.
+    pub(super) fn excess(&self, destination: &Locality) -> (f64, f64) {
+        let Some(capacity) = self.capacities.get(destination).filter(|it| it.load() > 0.0) else { return (0.0, 0.0) };
+        // Successes collapse in deep overload.
+        let least = Some(self.proven()).filter(|it| *it > 0.0).unwrap_or(f64::INFINITY).min(capacity.load() / 2.0);
+        let excess = (capacity.load() - least.max(P.relief * capacity.served())).max(0.0);
+        (excess / capacity.load(), excess / capacity.displaced().max(excess).max(f64::MIN_POSITIVE))
+    }
+}

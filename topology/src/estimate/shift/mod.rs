@@ -1,0 +1,275 @@
+//! A shift: moves calls from the paths that have a symptom to those that do better in the same seconds.
+//!
+//! Clients pick a locality at random, so all sides get the same mix of callers, methods and shared faults. A shift only caps
+//! shares, and the planner sends the rest to the nearest paths without a cap. So a path has one of three roles:
+//!
+//! * An *origin* had calls and has the symptom.
+//! * A *receiver* has no cap. It gets a trial, and then a step for as long as it does better.
+//! * A *sampled* path was as bad as the origins, or is avoided. It keeps a few calls, and becomes a receiver if they do better.
+
+mod roles;
+mod steps;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::counts::{Comparison, Counts, Signal};
+use super::history::Symptom;
+use super::model::Evidence;
+use super::parameters::P;
+use super::path::{Path, PathMap};
+use super::scope::Scope;
+use super::stored::pairs;
+use super::streams::OpenCalls;
+use crate::flat_map::FlatMap;
+use crate::names::Locality;
+
+/// How long the paths in use must have been worse before one that still fails is preferred.
+pub(super) const LASTING: Duration = Duration::from_secs(5);
+/// The origins' calls that are left in one step.
+const REMAINDER: f64 = 0.1;
+/// The calls per second that keep comparing other regions while all calls fail. Fewer would miss their recovery for long.
+const LEAST_SAMPLE: f64 = 0.5;
+
+/// A running shift.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct Shift {
+    /// What started it, at the worst that was seen.
+    pub(super) symptom: Symptom,
+    /// Since when each origin has had it.
+    #[serde(with = "pairs")]
+    pub(super) origins: FlatMap<Locality, Duration>,
+    #[serde(with = "pairs")]
+    pub(super) sampled: FlatMap<Locality, Sampled>,
+    #[serde(with = "pairs")]
+    shares_before: FlatMap<Locality, f64>,
+    /// The fraction of the source's calls that it moves to the receivers.
+    moved: f64,
+    /// The steps since the last trial, and the sum of their strengths.
+    pub(super) steps: u32,
+    evidence: f64,
+    /// Whether the origins still failed more when half of their calls had left.
+    pub(super) confirmed: bool,
+    /// The comparison behind the last step.
+    compared: Option<Comparison>,
+    /// Whether only some callers have the errors, as with a quota.
+    is_partial: bool,
+    open: OpenCalls,
+    /// Whether slow calls have fallen in number with the share.
+    are_slow: bool,
+    /// Whether the origins' calls have queued, and those of them that had not carried such a load before.
+    pub(super) queued: bool,
+    pub(super) overloaded: BTreeSet<Locality>,
+    /// The source's calls per second at its start.
+    pub(super) rate: f64,
+}
+
+/// A path that a shift keeps comparing.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub(super) struct Sampled {
+    pub(super) since: Duration,
+    share: f64,
+    /// Whether it gets a trial, because it is avoided and may now be the better one.
+    on_trial: bool,
+    /// It stays a sample until then, because its trial made calls queue or showed nothing.
+    waits_until: Duration,
+}
+
+/// How a shift ends.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum End {
+    /// All calls have left the origins.
+    Left,
+    /// The symptom is gone.
+    Cured,
+    /// The symptom came with the calls.
+    Followed,
+    /// The open calls did not follow the share.
+    Streams,
+    /// Some caller fails more on the receivers.
+    Harmful,
+    /// The origins no longer get calls.
+    Void,
+}
+
+/// What a shift works with in one step.
+pub(super) struct Field<'a> {
+    pub(super) paths: &'a mut PathMap,
+    pub(super) scope: &'a Scope<'a>,
+    /// The destinations to which the planner may move calls, nearest first.
+    pub(super) allowed: Vec<Locality>,
+    /// The source's calls per second.
+    pub(super) rate: f64,
+}
+
+/// The fraction of `rate` calls per second that shows a symptom of this `excess` in one or two reports.
+pub(super) fn trial_size(rate: f64, excess: f64) -> f64 {
+    (P.trial_sample / (rate * excess.min(1.0))).clamp(P.after_tie.0, P.largest_trial)
+}
+
+impl Shift {
+    /// Starts a shift from `origins`, unless there is nothing to compare them with.
+    pub(super) fn start(symptom: Symptom, origins: FlatMap<Locality, Duration>, field: &mut Field<'_>) -> Option<Self> {
+        let share = |path: &Path| path.covered.as_ref().map_or(path.share, |it| it.share_before.max(path.share));
+        let mut shift = Self {
+            symptom,
+            sampled: FlatMap::default(),
+            shares_before: field
+                .paths
+                .iter()
+                .map(|(to, path)| (to.clone(), path.share.max(path.cap().unwrap_or(0.0))))
+                .collect(),
+            origins,
+            moved: 0.0,
+            steps: 0,
+            evidence: 0.0,
+            confirmed: false,
+            compared: None,
+            open: OpenCalls::default(),
+            are_slow: false,
+            is_partial: false,
+            queued: false,
+            overloaded: BTreeSet::new(),
+            rate: field.rate,
+        };
+        for to in shift.origins.keys() {
+            shift.shares_before.insert(to.clone(), share(&field.paths[to]));
+        }
+        // The planner has already moved what it can from a path that is avoided.
+        let can_move = shift.origins.keys().any(|to| field.paths[to].avoided.is_none());
+        let is_useful = shift.sample_avoided(field) || (can_move && shift.candidates(field).next().is_some());
+        is_useful.then(|| {
+            shift.follow_symptom(Counts::default(), field);
+            shift.begin_trial(field);
+            shift
+        })
+    }
+
+    /// Gives a trial to the avoided paths that it does not compare yet. Returns whether there were any.
+    fn sample_avoided(&mut self, field: &Field<'_>) -> bool {
+        let is_new =
+            |to: &&Locality| !self.involves(to) && field.paths[*to].may_be_sampled(to, &self.symptom, field.scope);
+        let new = Vec::from_iter(field.allowed.iter().filter(is_new));
+        let sample = Sampled { since: field.scope.now, share: 0.0, on_trial: true, waits_until: Duration::ZERO };
+        new.iter().for_each(|to| _ = self.sampled.insert((*to).clone(), sample));
+        !new.is_empty()
+    }
+
+    pub(super) fn signal(&self) -> Signal {
+        self.symptom.comparison.signal
+    }
+
+    pub(super) fn share_before(&self, destination: &Locality) -> f64 {
+        self.shares_before.get(destination).copied().unwrap_or_default()
+    }
+
+    /// Whether it caps `destination`.
+    pub(super) fn involves(&self, destination: &Locality) -> bool {
+        self.origins.contains_key(destination) || self.sampled.contains_key(destination)
+    }
+
+    /// How the origins compare with the receivers, or else with their baseline.
+    pub(super) fn evidence(&self) -> Evidence {
+        let usual = self.symptom.comparison;
+        // A short comparison says little about the levels, and may catch no fast call in progress at all.
+        let compared = self.compared.filter(|it| it.signal == usual.signal && it.reference > 0.0);
+        Comparison { reference: compared.map_or(usual.reference, |it| it.reference), ..usual }.evidence()
+    }
+
+    /// Whether it has found nothing better, and only samples.
+    pub(super) fn is_tied(&self) -> bool {
+        self.moved == 0.0
+    }
+
+    /// Whether the receivers did better while the origins still had the symptom.
+    pub(super) fn has_helped(&self) -> bool {
+        self.steps > 0 && (self.signal() == Signal::Errors || self.are_slow)
+    }
+
+    /// Whether the symptom is more than a burst.
+    pub(super) fn has_lasted(&self, now: Duration) -> bool {
+        self.origins.values().any(|since| now >= *since + LASTING)
+    }
+
+    /// The largest share of an origin or a sampled path.
+    pub(super) fn cap(&self, destination: &Locality, paths: &PathMap) -> Option<f64> {
+        if self.origins.contains_key(destination) {
+            return Some(self.share_before(destination) * self.kept(paths));
+        }
+        let own = paths.get(destination)?.cap().unwrap_or_default();
+        self.sampled.get(destination).map(|sampled| sampled.share.max(own))
+    }
+
+    /// The origins' share before the shift.
+    fn whole(&self) -> f64 {
+        self.origins.keys().map(|to| self.share_before(to)).sum()
+    }
+
+    /// The fraction of that which they keep. Capped paths are filled before the receivers, so their gains are added.
+    fn kept(&self, paths: &PathMap) -> f64 {
+        let others = paths.iter().filter(|(to, _)| !self.origins.contains_key(*to));
+        let gains = others.filter_map(|(to, path)| Some(self.cap(to, paths).or(path.cap())? - self.share_before(to)));
+        (1.0 - (self.moved + gains.map(|gain| gain.max(0.0)).sum::<f64>()) / self.whole()).max(0.0)
+    }
+
+    fn origins<'a>(&self, paths: &'a PathMap) -> Vec<&'a Path> {
+        self.origins.keys().map(|to| &*paths[to]).collect()
+    }
+
+    /// The paths that may be receivers, nearest first. A burst or a quota stays in the region, and distance can cost more
+    /// time than slowness does.
+    fn candidates<'a>(&'a self, field: &'a Field<'_>) -> impl Iterator<Item = &'a Locality> + Clone {
+        let trips = self.origins.keys().map(|to| field.scope.round_trip(to));
+        let slowness = self.symptom.comparison.level + trips.fold(0.0, f64::max);
+        let may_leave = (self.has_lasted(field.scope.now) && !self.is_partial) || self.symptom.calls.fails_altogether();
+        let may_leave = may_leave || self.origins.keys().any(|to| !field.scope.is_in_region(to));
+        field.allowed.iter().filter(move |to| may_leave || field.scope.is_in_region(to)).filter(move |to| {
+            let is_near = self.signal() == Signal::Errors || P.latency_ratio * field.scope.round_trip(to) < slowness;
+            is_near && !self.involves(to) && field.paths[*to].cap().is_none()
+        })
+    }
+
+    /// The error ratio that moving a call spares it.
+    pub(super) fn severity(&self) -> f64 {
+        if self.signal() == Signal::Errors { self.symptom.comparison.excess() } else { 0.0 }
+    }
+
+    /// Takes the receivers back to a trial, because they or the origins have changed.
+    pub(super) fn begin_trial(&mut self, field: &mut Field<'_>) {
+        let (scope, whole) = (field.scope, self.whole());
+        let size = whole * trial_size(whole * field.rate, self.symptom.comparison.excess());
+        let nearest = self.candidates(field).next().map(|nearest| {
+            let tier = self.candidates(field).filter(|to| scope.is_in_region(to) == scope.is_in_region(nearest));
+            let room = tier.map(|to| scope.room(to, self.severity()).map_or(1.0, |room| room / field.rate));
+            // A farther tier is less likely to help, and costs more.
+            let is_far = self.origins.keys().any(|to| scope.is_in_region(to)) && !scope.is_in_region(nearest);
+            let part = if is_far && self.signal() == Signal::Errors { 1.5 * self.severity() } else { 0.5 };
+            (size * if is_far { part.min(1.0) } else { 1.0 }).min(room.sum()).max(whole * P.after_tie.0)
+        });
+        let recent: Counts = self.origins(field.paths).iter().map(|path| path.history.last(2)).sum();
+        let rate = field.rate * self.origins(field.paths).iter().map(|path| path.share).sum::<f64>();
+        let (latency, usual) = (recent.level(Signal::Latency), self.symptom.comparison.reference);
+        self.open = OpenCalls::new(rate, latency, usual, field.paths, scope);
+        (self.moved, self.steps, self.evidence, self.are_slow) = (nearest.unwrap_or_default(), 0, 0.0, false);
+        self.resample(field);
+    }
+
+    /// Sets the shares of the sampled paths, of which the nearest get their trials first, and measures anew.
+    fn resample(&mut self, field: &mut Field<'_>) {
+        let (scope, whole) = (field.scope, self.whole());
+        let size = trial_size(whole * field.rate, self.symptom.comparison.excess()) / 2.0;
+        let on_trial = field.allowed.iter().filter(|to| self.sampled.get(*to).is_some_and(|it| it.on_trial));
+        let first = Vec::from_iter(on_trial.take((P.largest_trial / size) as usize));
+        let outside = (LEAST_SAMPLE * self.severity().powi(2) / field.rate).clamp(P.after_tie.1, P.after_tie.0);
+        let inside = self.sampled.keys().filter(|to| scope.is_in_region(to)).count() as f64;
+        let small = [outside / (self.sampled.len() as f64 - inside), P.after_tie.0 / inside];
+        for (to, sampled) in self.sampled.iter_mut() {
+            let small = small[usize::from(scope.is_in_region(to))];
+            sampled.share = whole * if first.contains(&to) { size.max(small) } else { small };
+        }
+        self.open.restart();
+        field.paths.values_mut().for_each(|path| path.restart(scope.now));
+    }
+}

@@ -1,0 +1,120 @@
+//! Changes the roles in a shift: caps a receiver that is as bad as the origins, and frees a capped path that does better.
+
+use std::time::Duration;
+
+use super::{Field, Sampled, Shift};
+use crate::estimate::counts::{Comparison, Counts, Signal};
+use crate::estimate::parameters::P;
+use crate::estimate::path::PathMap;
+use crate::estimate::sides::{is_paying, lead};
+use crate::names::Locality;
+
+impl Shift {
+    /// Whether the receiver `to` has the symptom too. The receivers in one region pool their calls.
+    pub(super) fn is_as_bad(&self, to: &Locality, here: Counts, receivers: &[Locality], paths: &PathMap) -> bool {
+        let (signal, own) = (self.signal(), paths[to].run.calls);
+        let is_bad = |calls: Counts| {
+            self.resembles(here, calls) >= P.decision && !here.against(calls, signal).is_worse(P.hint / 2.0)
+        };
+        let region = receivers.iter().filter(|other| other.region == to.region).map(|other| paths[other].run.calls);
+        is_bad(own) || (self.resembles(here, own) > -P.hint && is_bad(region.sum()))
+    }
+
+    /// The strength with which `calls` are like those `here`, rather than as usual.
+    pub(super) fn resembles(&self, here: Counts, calls: Counts) -> f64 {
+        let Comparison { signal, reference, .. } = self.symptom.comparison;
+        let bad = (here + self.symptom.calls.scaled(1.0 / self.symptom.seconds as f64)).level(signal);
+        calls.favors(signal, reference, bad)
+    }
+
+    /// Caps a receiver that is as bad as the origins.
+    pub(super) fn add(&mut self, to: &Locality, waits: bool, field: &Field<'_>) {
+        let since = field.paths[to].suspect.map_or(field.scope.now, |suspect| suspect.since);
+        if self.share_before(to) > 0.0 {
+            self.origins.insert(to.clone(), since);
+        } else {
+            let waits_until = if waits { field.scope.now + P.window } else { Duration::ZERO };
+            self.sampled.insert(to.clone(), Sampled { since, share: 0.0, on_trial: false, waits_until });
+        }
+    }
+
+    /// Lifts the cap of a path that now does better than the origins. Returns whether anything has changed.
+    pub(super) fn compare_capped(&mut self, here: Counts, field: &mut Field<'_>) -> bool {
+        let (now, signal) = (field.scope.now, self.signal());
+        let lead = |to: &Locality| {
+            let others = Vec::from_iter(self.origins.keys().filter(|it| *it != to).map(|it| &*field.paths[it]));
+            lead(&others, &field.paths[to], signal, now)
+        };
+        let origins = self.origins.keys().filter(|to| field.paths[*to].cap().is_none() && lead(to) >= 2.0 * P.decision);
+        let samples =
+            self.sampled.iter().filter(|(to, it)| !it.on_trial && now >= it.waits_until && lead(to) >= P.decision);
+        let is_worth = |to: &&Locality| self.is_tied() || field.paths[*to].history.last(8).level(Signal::Errors) < 0.5;
+        let better = Vec::from_iter(origins.chain(samples.map(|(to, _)| to)).filter(is_worth).cloned());
+        let on_trial = self.sampled.iter().filter(|(_, it)| it.on_trial);
+        let decided =
+            Vec::from_iter(on_trial.filter_map(|(to, _)| Some((to.clone(), self.may_return(to, here, field)?))));
+        let involved = self.origins.len() + self.sampled.len();
+        for to in &better {
+            match self.sampled.get_mut(to).filter(|_| field.paths[to].cap().is_some()) {
+                Some(sampled) => sampled.on_trial = true,
+                None => drop((self.origins.remove(to), self.sampled.remove(to))),
+            }
+        }
+        for (to, may_return) in &decided {
+            self.sampled.get_mut(to).into_iter().for_each(|sampled| sampled.on_trial = false);
+            if let Some(path) = field.paths.get_mut(to).filter(|_| *may_return) {
+                // Without its limit, it might get all the calls that other paths have lost.
+                let room = field.scope.room(to, 1.0).map(|room| path.share + room / field.rate);
+                match path
+                    .avoided
+                    .as_mut()
+                    .zip(room)
+                    .filter(|(_, room)| path.share_without_limits == 0.0 && *room < 1.0)
+                {
+                    Some((avoided, room)) => {
+                        avoided.hold(room);
+                        avoided.due = now;
+                    }
+                    None => path.release(now),
+                }
+                self.sampled.remove(to);
+            }
+        }
+        let has_changed = !better.is_empty() || !decided.is_empty();
+        if self.origins.len() + self.sampled.len() < involved {
+            self.begin_trial(field);
+        } else if has_changed {
+            self.resample(field);
+        }
+        has_changed
+    }
+
+    /// Whether the avoided path to `to` does at least as well as the origins do `here`, once its trial shows that.
+    fn may_return(&self, to: &Locality, here: Counts, field: &Field<'_>) -> Option<bool> {
+        let path = &*field.paths[to];
+        let (own, now) = (path.run.calls, field.scope.now);
+        let (signal, usual, left_at) = path
+            .fault()
+            .filter(|(signal, ..)| *signal == Signal::Errors || self.signal() == *signal)
+            .unwrap_or((Signal::Errors, here.level(Signal::Errors), 0.0));
+        let level = here.level(signal);
+        let worse = match signal {
+            Signal::Errors => (2.0 * level / (1.0 + level)).max(level + 0.05),
+            Signal::Latency => P.latency_ratio * level,
+        };
+        let strength = own.at_worst().favors(signal, level, worse.max(left_at));
+        let is_better = here.at_best().against(own.at_worst(), signal).is_worse(P.verdict);
+        let is_healed = left_at == 0.0 || own.favors(signal, usual, left_at) <= -P.decision;
+        let spares = own.level(Signal::Errors) < 0.5 && is_paying(&self.origins(field.paths), &[path]);
+        if !self.is_tied() && own.mostly_fail() {
+            return Some(false);
+        }
+        if is_better || spares || strength <= -P.decision {
+            return (is_healed || self.has_lasted(now)).then_some(true);
+        }
+        // A tie goes to the plan without faults.
+        let is_tie = self.resembles(here, own) >= P.decision && !here.against(own, signal).is_worse(P.hint / 2.0);
+        let is_pointless = is_tie && (path.share_without_limits == 0.0 || here.fails_altogether());
+        (is_pointless || strength >= P.decision || now >= path.run.since + P.window).then_some(false)
+    }
+}

@@ -1,0 +1,63 @@
+//! Compares two sets of a source's paths, within the same callers and the same seconds.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::counts::{Counts, Signal};
+use super::history::Symptom;
+use super::parameters::P;
+use super::path::{MISSING, Path};
+
+/// Each caller's calls on `paths` at the present shares.
+fn by_caller(paths: &[&Path]) -> BTreeMap<u64, Counts> {
+    let mut all: BTreeMap<u64, Counts> = BTreeMap::new();
+    paths.iter().flat_map(|path| path.callers.runs()).for_each(|(id, run)| *all.entry(id).or_default() += run);
+    all
+}
+
+/// The calls `here` and `there` at the present shares. A caller that does not follow the shares is left out: it may have an old
+/// plan, or be unable to connect.
+pub(super) fn sides(here: &[&Path], there: &[&Path]) -> (Counts, Counts) {
+    let (share, present) = (there.iter().map(|path| path.share).sum::<f64>(), by_caller(there));
+    let is_absent = |(id, run): &(u64, Counts)| {
+        *id != MISSING && run.issued * share >= P.verdict && present.get(id).is_none_or(|run| run.issued == 0.0)
+    };
+    let absent: Counts = by_caller(here).into_iter().filter(is_absent).map(|(_, run)| run).sum();
+    let all = |paths: &[&Path]| paths.iter().map(|path| path.run.calls).sum::<Counts>();
+    (all(here) + absent.scaled(-1.0), all(there))
+}
+
+/// Whether some caller clearly fails more `here` than `there`.
+pub(super) fn is_paying(here: &[&Path], there: &[&Path]) -> bool {
+    let (here, there) = (by_caller(here), by_caller(there));
+    let needed = P.verdict + (here.len() as f64).ln();
+    let pairs = here.iter().filter_map(|(id, run)| Some((*run, *there.get(id)?)));
+    let all = (here.values().copied().sum(), there.values().copied().sum());
+    pairs.chain([all]).any(|(here, there)| here.at_best().against(there, Signal::Errors).is_worse(needed))
+}
+
+/// Whether `symptom` clearly spares the callers that make a fifth of the calls `here`, and no other fails nearly every call.
+pub(super) fn is_partial(here: &[&Path], symptom: &Symptom) -> bool {
+    let runs = || here.iter().flat_map(|path| path.callers.strict_runs());
+    let spared: Counts = runs().filter(|run| symptom.shows_in(*run) <= -P.decision).sum();
+    5.0 * spared.issued > runs().sum::<Counts>().issued && !runs().any(Counts::fails_altogether)
+}
+
+/// The calls `here` and `there` in the last 2, 4, 8, 16 and 32 seconds, as far as their shares have been the same.
+pub(super) fn newest_spans(here: &[&Path], there: &[&Path], now: Duration) -> impl Iterator<Item = (Counts, Counts)> {
+    let settled = here.iter().chain(there).map(|path| path.run.since).max().unwrap_or_default() + super::STEP;
+    (1..=5).map(move |doublings| {
+        // The newest reports began a second ago.
+        let since = now.saturating_sub(Duration::from_secs(1 + (1 << doublings))).max(settled);
+        let all = |paths: &[&Path]| paths.iter().map(|path| path.history.since(since)).sum();
+        (all(here), all(there))
+    })
+}
+
+/// The greatest strength with which `path` has lately done better than `others`.
+pub(super) fn lead(others: &[&Path], path: &Path, signal: Signal, now: Duration) -> f64 {
+    let own = [path];
+    let compared =
+        newest_spans(others, &own, now).map(|(others, own)| others.at_best().against(own.at_worst(), signal));
+    compared.filter(|it| it.is_worse(0.0)).map(|it| it.strength).fold(0.0, f64::max)
+}

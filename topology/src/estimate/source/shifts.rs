@@ -1,0 +1,227 @@
+//! Decides when a source shifts its calls, acts on how a shift ends, and takes calls back from a destination that they overload.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Findings, Paths};
+use crate::estimate::counts::{Comparison, Counts, Signal};
+use crate::estimate::history::{PERSISTENT, Symptom};
+use crate::estimate::model::{Evidence, PathState};
+use crate::estimate::parameters::{P, REPORTED};
+use crate::estimate::path::{Path, Suspect};
+use crate::estimate::recovery::Avoided;
+use crate::estimate::scope::Scope;
+use crate::estimate::shift::{End, Field, LASTING, Shift};
+use crate::feedback::Mode;
+use crate::names::Locality;
+use crate::plan::{Reason, Route, Tier};
+
+/// How long clients get to eject a bad endpoint.
+const EJECTION: Duration = Duration::from_secs(20);
+
+/// A symptom that came or went with its calls, as a burst, a quota or an overload does.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub(super) struct Relapse {
+    symptom: Symptom,
+    /// How many shifts in a row have ended that way, and whether its calls queued.
+    count: u32,
+    queued: bool,
+    /// Whether moving calls has been seen not to help.
+    is_futile: bool,
+    /// When the source last had a symptom.
+    seen: Duration,
+}
+
+impl Relapse {
+    /// Whether it is worth shifting calls again for `suspect`. It must last, and wait if that is futile.
+    fn allows(&self, suspect: &Suspect, path: &Path, now: Duration) -> bool {
+        let (signal, recent) = (suspect.symptom.comparison.signal, path.history.last(PERSISTENT));
+        let is_worse = recent.against(self.symptom.calls, signal).is_worse(P.suspicion)
+            || (signal, self.symptom.comparison.signal) == (Signal::Errors, Signal::Latency) && self.is_futile;
+        path.history.last(1).fails_altogether() && !self.symptom.calls.fails_altogether()
+            || is_worse
+            || match self.is_futile {
+                false => path.history.has_lasted(&suspect.symptom) || now >= suspect.since + 2 * LASTING,
+                true => now >= suspect.since + P.patience,
+            }
+    }
+}
+
+impl Paths {
+    /// The destinations to which the planner may move calls from a degraded path, nearest first.
+    pub(super) fn allowed(&self, scope: &Scope<'_>) -> Vec<Locality> {
+        let allowed = scope.source.plan.by_tier().into_iter().filter(|planned| {
+            planned.ready > 0
+                && !planned.unhealthy
+                && !matches!(planned.tier, Tier::Weighted { .. })
+                && !matches!(planned.because, Reason::Drained { .. })
+                && (planned.tier != Tier::Distant || self.region_fails)
+        });
+        allowed.map(|planned| planned.locality.clone()).collect()
+    }
+
+    /// Whether nearly every call fails in each locality of the source's region that may take calls.
+    pub(super) fn is_region_failing(&self, scope: &Scope<'_>) -> bool {
+        let is_total = |evidence| match evidence {
+            Evidence::Errors { ratio, .. } => ratio >= P.total_failure,
+            evidence => evidence == Evidence::NoConnection,
+        };
+        let fails = |to: &Locality| {
+            let avoided = self.paths.get(to).and_then(|path| Some(path.avoided.as_ref()?.evidence));
+            let shift = || self.shift.as_ref().filter(|shift| shift.involves(to)).map(|shift| shift.evidence());
+            let suspect = self.paths.get(to).and_then(|path| Some(path.suspect?.symptom.comparison.evidence()));
+            avoided.or_else(shift).into_iter().chain(suspect).any(is_total)
+        };
+        let region = Vec::from_iter(self.allowed(scope).into_iter().filter(|to| scope.is_in_region(to)));
+        !region.is_empty() && region.iter().all(fails)
+    }
+
+    fn field<'a>(&'a mut self, scope: &'a Scope<'a>) -> Field<'a> {
+        Field { allowed: self.allowed(scope), rate: self.rate.max(f64::EPSILON), paths: &mut self.paths, scope }
+    }
+
+    /// Starts a shift for the worst symptom among the paths in use.
+    pub(super) fn consider_shift(&mut self, scope: &Scope<'_>) {
+        let now = scope.now;
+        let is_used = |path: &Path| {
+            let has_verdict =
+                path.covered.as_ref().is_some_and(|it| it.state != PathState::Suspect && it.cap.is_some());
+            path.share > 0.0 && (path.avoided.is_none() || path.is_forced()) && !has_verdict && !path.is_unreachable()
+        };
+        let suspects = self.paths.iter().filter(|(_, path)| is_used(path));
+        let suspects = Vec::from_iter(suspects.filter_map(|(to, path)| Some((to, &**path, path.suspect?))));
+        self.relapse.take_if(|relapse| now > relapse.seen + 2 * LASTING);
+        if let Some(relapse) = self.relapse.as_mut().filter(|_| !suspects.is_empty()) {
+            // What follows the calls returns with the first reports.
+            let is_prompt =
+                now <= relapse.seen + P.persistence + REPORTED || relapse.symptom.comparison.signal == Signal::Latency;
+            (relapse.seen, relapse.is_futile) = (now, relapse.is_futile && is_prompt);
+        }
+        let is_due = |(to, path, suspect): &&(&Locality, &Path, Suspect)| {
+            let ejects = scope.context.policy.outlier_detection.is_some() || path.callers.all_eject();
+            // Gateways hide how many endpoints fail.
+            let direct = scope.planned(to).filter(|planned| planned.route == Route::Direct && ejects);
+            (now >= suspect.since + EJECTION || !direct.is_some_and(|it| suspect.symptom.fits_one_endpoint(it.ready)))
+                && suspect.symptom.shows_in(path.callers.latest(now)) > -P.hint
+                && self.relapse.as_ref().is_none_or(|relapse| relapse.allows(suspect, path, now))
+        };
+        let rank = |(_, path, Suspect { symptom, .. }): &&(&Locality, &Path, Suspect)| {
+            (symptom.comparison.signal == Signal::Errors, symptom.comparison.excess() * path.share)
+        };
+        let worst = suspects.iter().filter(is_due).reduce(|a, b| if rank(&a) < rank(&b) { b } else { a });
+        let worst = worst.map(|(.., suspect)| suspect.symptom);
+        let Some(symptom) = worst.filter(|_| scope.context.modes.degraded == Mode::Enforce) else { return };
+        let Comparison { signal, level, .. } = symptom.comparison;
+        let is_alike = |it: Comparison| it.signal == signal && 2.0 * it.level >= level;
+        let origins = suspects.iter().filter(|(.., suspect)| is_alike(suspect.symptom.comparison));
+        let origins = origins.map(|(to, _, suspect)| ((*to).clone(), suspect.since)).collect();
+        self.shift = Shift::start(symptom, origins, &mut self.field(scope)).map(Box::new);
+        if self.shift.is_some() {
+            self.paths.values_mut().for_each(|path| _ = path.covered.take_if(|it| it.state == PathState::Suspect));
+        }
+    }
+
+    pub(super) fn advance_shift(&mut self, scope: &Scope<'_>, findings: &mut Findings) {
+        let Some(mut shift) = self.shift.take() else { return };
+        match shift.advance(&mut self.field(scope)) {
+            Some(end) => self.finish(&shift, end, scope, findings),
+            None => self.shift = Some(shift),
+        }
+    }
+
+    fn finish(&mut self, shift: &Shift, end: End, scope: &Scope<'_>, findings: &mut Findings) {
+        let (now, queued) = (scope.now, shift.queued && end == End::Cured);
+        let relapses = self.relapse.take().filter(|it| it.queued == queued).map_or(0, |it| it.count);
+        // Trouble may end by itself, or with the demand. An overload lasts until calls leave, and returns with them.
+        let has_lasted = relapses + u32::from(shift.has_helped()) + u32::from(!shift.overloaded.is_empty()) >= 2;
+        let is_moved = shift.origins.keys().any(|to| self.paths[to].share < shift.share_before(to) - P.after_tie.0);
+        let demand_stays = self.rate >= P.relief * shift.rate * (1.0 - shift.severity());
+        let relieved = queued && has_lasted && is_moved && demand_stays && !shift.is_tied();
+        let ties = shift.sampled.iter().map(|(to, sampled)| (to, &sampled.since));
+        for (to, since) in shift.origins.iter().chain(ties) {
+            let Some(path) = self.paths.get_mut(to).filter(|path| path.avoided.is_none()) else { continue };
+            let is_origin = shift.origins.contains_key(to);
+            let mut avoided = Avoided::new(shift.evidence(), *since, shift.share_before(to), scope.generation(to));
+            avoided.bad =
+                if shift.signal() == Signal::Errors || relieved { shift.symptom.calls } else { Counts::default() };
+            if end == End::Streams {
+                path.callers.hold_open_calls();
+            }
+            let learns = relieved && shift.overloaded.contains(to);
+            if relieved && is_origin {
+                avoided.hold(path.share);
+                findings.relieved.extend(learns.then(|| to.clone()));
+            }
+            // The planner takes over with a capacity that is now learned.
+            let is_held = if learns {
+                scope.context.modes.capacity != Mode::Enforce
+            } else {
+                !is_origin || shift.overloaded.is_empty()
+            };
+            match end == End::Left || (relieved && is_held) {
+                true => path.avoid(avoided, scope.hold_down(), now),
+                false => path.start_over(now),
+            }
+        }
+        let is_futile = match end {
+            End::Cured if relieved || !shift.sampled.is_empty() => return,
+            End::Left | End::Void => return,
+            End::Cured | End::Followed => !shift.queued && (relapses > 0 || shift.steps > 0),
+            End::Streams => relapses > 0,
+            End::Harmful => true,
+        };
+        let (symptom, count) = (shift.symptom, relapses + 1);
+        self.relapse = Some(Box::new(Relapse { symptom, count, queued, is_futile: is_futile || count > 3, seen: now }));
+    }
+
+    /// Caps the paths whose destinations queue under the calls that limits have moved there.
+    pub(super) fn relieve_receivers(&mut self, scope: &Scope<'_>) {
+        let (now, mut relieved) = (scope.now, false);
+        for (to, path) in self.paths.iter_mut() {
+            let (displaced, calls) = (path.displaced(), path.callers.latest(now));
+            // A trial is no reason for a lasting limit.
+            let is_free = path.cap().is_none()
+                && self
+                    .shift
+                    .as_ref()
+                    .is_none_or(|it| it.origins.contains_key(to) || (!it.involves(to) && it.steps > 0));
+            // Calls that only fled slowness gain nothing in a queue.
+            let fled = self.shift.as_ref().is_some_and(|it| it.signal() == Signal::Latency && !it.involves(to));
+            let queues =
+                || scope.falls_behind(to, path) || (fled && path.has_reported(now) && scope.are_queued(to, calls));
+            if is_free && displaced > P.after_tie.0 && scope.is_beyond_proof(to) && queues() {
+                let usual = Counts::at(Signal::Latency, scope.service.without_streams(), 1.0);
+                let evidence = calls.against(usual, Signal::Latency).evidence();
+                let mut avoided = Avoided::new(evidence, now, path.share, scope.generation(to));
+                avoided.hold(path.share - displaced * scope.excess(to).1.clamp(0.25, 0.5));
+                path.avoid(avoided, scope.hold_down(), now);
+                relieved = true;
+                self.shift.take_if(|shift| shift.origins.contains_key(to));
+            }
+        }
+        if relieved && let Some(mut shift) = self.shift.take() {
+            shift.begin_trial(&mut self.field(scope));
+            self.shift = Some(shift);
+        }
+    }
+
+    /// Takes a symptom for normal once it has outlasted the baseline's memory. If moving calls does not help, a young baseline
+    /// yields sooner: its first seconds may have been lucky.
+    pub(super) fn adopt_symptoms(&mut self, scope: &Scope<'_>) {
+        let is_shared = self.shift.as_ref().is_some_and(|it| it.is_tied() && it.has_lasted(scope.now))
+            || self.relapse.as_ref().is_some_and(|it| it.is_futile);
+        let age = self.paths.values().map(|path| path.history.baseline_age()).max().unwrap_or_default();
+        let is_normal = |suspect: &Suspect| {
+            scope.now >= suspect.since + if is_shared { P.memory.min(4 * age) } else { P.memory }
+                && suspect.symptom.calls.level(Signal::Errors) < 0.5
+        };
+        for (to, path) in self.paths.iter_mut().filter(|(_, path)| path.avoided.is_none()) {
+            if let Some(suspect) = path.suspect.filter(is_normal) {
+                path.history.adopt(&suspect.symptom);
+                path.start_over(scope.now);
+                self.shift.take_if(|shift| shift.origins.contains_key(to));
+            }
+        }
+    }
+}
