@@ -68,6 +68,9 @@ const MORE: &[Builtin] = builtin![
     "zone-frozen",
     "zone-lossy",
     "rescuer-stalls",
+    "regions-fail-in-turn",
+    "zone-stays-failing",
+    "mild-fault-busy",
     "peers-partitioned",
     "scale-up",
     "staggered-return",
@@ -84,6 +87,7 @@ const MORE: &[Builtin] = builtin![
     "all-regions-busy",
     "what-if",
     "canary-release",
+    "canary-zone-fails",
     "route-edit-rejected",
     "route-allowed-regions",
     "drain-under-route",
@@ -91,6 +95,7 @@ const MORE: &[Builtin] = builtin![
     "drain-open-stream",
     "service-outage",
     "policy-loosens-regions",
+    "policy-reverted",
     "boundary-holds"
 ];
 
