@@ -22,12 +22,13 @@ impl Shift {
             return Some(End::Void);
         }
         // The planner returns calls that can go nowhere else, and its plan without faults may have changed.
-        let has_gained = |(to, path): &(&Locality, &Box<Path>)| {
+        let has_gained = |(to, path): &(&Locality, &Path)| {
             let cap = self.cap(to, field.paths).or(path.cap()).unwrap_or(1.0);
             let most = if self.origins.contains_key(to) { self.share_before(to) } else { cap };
             path.share > most + REMAINDER && now >= path.run.since + REPORTED && !path.is_unreachable()
         };
-        let gained = field.paths.iter().filter(has_gained).filter_map(|(to, path)| Some((to.clone(), path.suspect?)));
+        let gained = field.paths.iter().map(|(to, path)| (to, &**path)).filter(has_gained);
+        let gained = gained.filter_map(|(to, path)| Some((to.clone(), path.suspect?)));
         for (to, suspect) in Vec::from_iter(gained) {
             self.sampled.remove(&to);
             self.shares_before.insert(to.clone(), field.paths[&to].share);

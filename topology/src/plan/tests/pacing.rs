@@ -548,17 +548,18 @@ fn what_was_never_lost_needs_no_ramp() {
 
 #[test]
 fn what_was_emptied_or_excluded_on_purpose_returns_at_once() {
-    let remove = |world: &mut World| drop(world.view.localities.remove(&locality(ZONE)));
+    type Edit = fn(&mut World);
+    let remove = |world: &mut World| _ = world.view.localities.remove(&locality(ZONE));
     let terminate = |world: &mut World| _ = world.endpoints(ZONE, 0, 10).leaving(ZONE, 10);
     let start = |world: &mut World| _ = world.endpoints(ZONE, 0, 10);
     let exclude = |world: &mut World| world.policy.locality.allowed_regions = Some(vec!["us-west".parse().unwrap()]);
-    let cases: [(&[&dyn Fn(&mut World)], f64); 5] = [
-        (&[&remove], 1.0),
-        (&[&terminate], 1.0),
-        (&[&terminate, &remove, &start], 1.0),
-        (&[&exclude], 1.0),
+    let cases: [(&[Edit], f64); 5] = [
+        (&[remove], 1.0),
+        (&[terminate], 1.0),
+        (&[terminate, remove, start], 1.0),
+        (&[exclude], 1.0),
         // Endpoints that failed before they were removed are held down.
-        (&[&start, &remove], 0.0),
+        (&[start, remove], 0.0),
     ];
     for (steps, share) in cases {
         let mut run = Run::new(World::new());
