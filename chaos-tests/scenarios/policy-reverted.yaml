@@ -11,7 +11,7 @@ spec:
   services:
     - {name: checkout.shop, port: 8080, backendsPerZone: 1, latency: 5ms}
   clients:
-    - {service: checkout.shop, within: $zone, rate: 150, kinds: [rust, grpcio]}
+    - {service: checkout.shop, within: $zone, rate: 250, kinds: [rust, grpcio]}
   steps:
     - {name: exclude, at: 3s, policy: {targetRefs: [{kind: Service, name: checkout}], locality: {allowedRegions: [$other]}}}
     - {name: revert, at: 9s, policy: {targetRefs: [{kind: Service, name: checkout}], locality: {allowedRegions: [$home, $other]}}}

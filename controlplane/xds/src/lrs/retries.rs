@@ -22,7 +22,7 @@ pub(super) struct FirstAttempts {
 impl FirstAttempts {
     /// Takes a report's rates, under a policy that allows `retries`. Returns the rate of first attempts.
     pub(super) fn estimate(&mut self, issued: f64, failed: f64, retries: u32) -> f64 {
-        let mut least = issued * (1.0 + self.errors) - failed;
+        let mut least = (issued * (1.0 + self.errors) - failed).max(issued / (1.0 + f64::from(retries)));
         // A call's last attempt fails without a retry, so a first attempt causes at most 1 + p + … + p^retries.
         let retried =
             ((failed / issued.max(f64::EPSILON) - self.errors) / (1.0 - self.errors).max(0.01)).clamp(0.0, 1.0);
