@@ -53,7 +53,7 @@ fn the_heavier_failover_region_is_small() {
     }
 }
 
-/// The first source to get a verdict leaves, and the overload then ends during the other's split.
+/// The first source to get a verdict leaves, and the overload then ends during the other's shift.
 #[test]
 fn two_quiet_sources_overload_a_small_failover_region() {
     each_seed(|seed| {

@@ -53,9 +53,9 @@ fn a_bad_release_in_all_regions() {
     }
 }
 
-/// The report that starts the split shows fewer errors than the fault has, which must not look like a second fault.
+/// The report that starts the shift shows fewer errors than the fault has, which must not look like a second fault.
 #[test]
-fn a_bad_release_that_begins_between_two_reports_gets_one_split() {
+fn a_bad_release_that_begins_between_two_reports_gets_one_shift() {
     for into in [0.25, 0.5, 0.75, 1.0] {
         each_seed(|seed| {
             let mut run = Run::new(World::standard(900.0, seed));

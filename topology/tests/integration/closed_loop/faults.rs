@@ -227,7 +227,7 @@ fn a_restart_keeps_a_path_avoided() {
 }
 
 #[test]
-fn a_restart_ends_a_split() {
+fn a_restart_ends_a_shift() {
     each_seed(|seed| {
         let mut run = warm(World::standard(25.0, seed));
         run.world.zones[0].fault = failing(0.3);

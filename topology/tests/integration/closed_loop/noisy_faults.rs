@@ -74,7 +74,7 @@ fn the_zone_loses_packets() {
 }
 
 #[test]
-fn the_zone_fails_soon_after_a_harmless_split() {
+fn the_zone_fails_soon_after_a_harmless_shift() {
     for (rate, shared_for) in [(25.0, 2.0), (25.0, 10.0), (300.0, 2.0), (300.0, 10.0)] {
         each_seed(|seed| {
             let mut run = lagging(World::standard(rate, seed));
