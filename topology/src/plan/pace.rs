@@ -18,7 +18,7 @@ use super::target::{exact_weight, weight};
 use super::{Carries, Plan, PlannedLocality, Reason, Route, Tier, spoilt};
 use crate::feedback::{Feedback, Limit};
 use crate::names::{Locality, ServiceId};
-use crate::policy::{ActiveDrain, EffectivePolicy, LocalityPolicy};
+use crate::policy::{ActiveDrain, EffectivePolicy, LocalityPolicy, Warmup};
 use crate::service::EndpointCounts;
 use crate::view::{Liveness, ServiceView};
 
@@ -333,11 +333,14 @@ impl<'a> Pacer<'a> {
         let watched = self.spots.iter().filter(|(_, spot)| spot.share() > 0.0 || spot.target_share() > 0.0);
         let watched = watched.filter_map(|(locality, _)| histories.get(*locality));
         let ramps = watched.filter_map(|history| history.next(self.policy.locality.failback, self.now));
-        let next = ramps.chain(decision.next).chain(release.next).chain(self.surge.left(self.now)).min();
         let moved = match (&decision.step, self.previous) {
             (Step::Stay, Some(previous)) => previous.moved,
             _ => self.now,
         };
+        let is_warming = |spot: &Spot<'_>| self.warm_up(spot).is_some_and(|most| most < spot.target_share());
+        let warmed = self.spots.values().any(is_warming).then(|| moved.saturating_add(self.warm_up_time()));
+        let ramps = ramps.chain(warmed.map(|at| at.saturating_sub(self.now)));
+        let next = ramps.chain(decision.next).chain(release.next).chain(self.surge.left(self.now)).min();
         let paced = Paced {
             plan,
             histories: histories.into_values().collect(),
@@ -425,10 +428,19 @@ impl<'a> Pacer<'a> {
         }
     }
 
+    /// How long an endpoint takes to warm up.
+    fn warm_up_time(&self) -> Duration {
+        let Warmup { hold, window, .. } = self.policy.warmup.unwrap_or_default();
+        hold.saturating_add(window)
+    }
+
     /// The largest share of a locality whose first endpoints are warming up, as long as the rest of its region serves.
+    /// A share that has not risen for a whole warm-up waits for later endpoints, and is released.
     fn warm_up(&self, spot: &Spot<'_>) -> Option<f64> {
         let (_, place) = spot.after.filter(|_| spot.warm < 1.0 && !self.starting())?;
-        let is_first = spot.before.is_none_or(|it| it.ready == 0 || matches!(it.because, Reason::Ramping { .. }));
+        let is_rising = self.now < self.previous?.moved.saturating_add(self.warm_up_time());
+        let is_first =
+            spot.before.is_none_or(|it| it.ready == 0 || (is_rising && matches!(it.because, Reason::Ramping { .. })));
         let mut serving = self.spots.iter().filter(|(_, spot)| spot.share() > 0.0);
         let can_wait =
             serving.all(|(at, spot)| at.region == place.locality.region && spot.cap() > 0.0 && !spot.lost_all());

@@ -592,6 +592,13 @@ fn the_first_endpoint_of_a_zone_warms_up_while_the_region_serves() {
     run.world.endpoints(ZONE, 9, 9).cold(ZONE, 7.2);
     run.wait(3.0);
     run.check(&[(ZONE, 1.0)]);
+    // Endpoints that keep being replaced are never all warm.
+    let mut run = without_zone();
+    run.world.endpoints(ZONE, 10, 10).cold(ZONE, 1.0);
+    run.wait(3.0);
+    run.check(&[(ZONE, 0.9), (NEXT, 0.1)]);
+    run.wait(60.0);
+    run.check(&[(ZONE, 1.0)]);
     // Warm-up keeps no calls in another region.
     let mut run = without_zone();
     run.world.endpoints(ZONE, 1, 1).cold(ZONE, 0.9);
