@@ -26,8 +26,7 @@ struct Caller {
     last: Counts,
     seen: Duration,
     interval: Duration,
-    /// Its calls in progress in the last two reports, newest first.
-    in_progress: [f64; 2],
+    in_progress: f64,
     /// The minimum of its calls in progress over the last two periods, and over the newer one with its start.
     minimum: f64,
     period: (f64, Duration),
@@ -55,7 +54,7 @@ impl Callers {
         if in_run {
             caller.run = caller.run.scaled(1.0 - sample.interval.div_duration_f64(P.window / 3).min(1.0)) + caller.last;
         }
-        (caller.seen, caller.interval, caller.in_progress) = (now, sample.interval, [open, caller.in_progress[0]]);
+        (caller.seen, caller.interval, caller.in_progress) = (now, sample.interval, open);
         (caller.kind, caller.never_ejects) = (sample.kind, sample.never_ejects);
         caller.last
     }
@@ -74,19 +73,14 @@ impl Callers {
         self.by_id.values().all(|caller| !caller.never_ejects)
     }
 
-    /// The calls in progress, this many reports ago.
-    pub(super) fn in_progress(&self, reports: usize, now: Duration) -> f64 {
-        self.active(now).map(|caller| caller.in_progress[reports]).sum()
-    }
-
     /// The calls in progress above the callers' minimums.
     pub(super) fn unheld(&self, now: Duration) -> f64 {
-        self.active(now).map(|caller| caller.in_progress[0] - caller.minimum).sum()
+        self.active(now).map(|caller| caller.in_progress - caller.minimum).sum()
     }
 
     /// Takes the calls that are now in progress for streams.
     pub(super) fn hold_open_calls(&mut self) {
-        self.by_id.values_mut().for_each(|it| (it.minimum, it.period.0) = (it.in_progress[0], it.in_progress[0]));
+        self.by_id.values_mut().for_each(|it| (it.minimum, it.period.0) = (it.in_progress, it.in_progress));
     }
 
     pub(super) fn restart(&mut self) {

@@ -74,7 +74,9 @@ impl Baseline {
     /// With these `further` calls, and with `prior` if all that is too little.
     fn completed(&self, further: Counts, prior: Counts) -> Counts {
         let calls = self.tally + further;
-        if self.adopted || calls.issued >= ESTABLISHED { calls } else { calls + prior }
+        // Even a few calls bound the latency.
+        let open = prior.open.min((calls.open + 1.5 * P.hint) / calls.issued * prior.issued);
+        if self.adopted || calls.issued >= ESTABLISHED { calls } else { calls + Counts { open, ..prior } }
     }
 }
 

@@ -22,7 +22,6 @@ mod shift;
 mod sides;
 mod source;
 mod stored;
-mod streams;
 mod zones;
 
 use std::collections::BTreeMap;

@@ -214,6 +214,24 @@ impl Path {
         self.suspect = symptom.map(|symptom| Suspect { symptom, since, share });
     }
 
+    /// Its latest calls, if their error ratio clearly differs from that of the earlier ones `since` then.
+    pub(super) fn change(&self, since: Duration, now: Duration) -> Option<Symptom> {
+        let age = now.saturating_sub(since + P.persistence).as_secs() as usize;
+        // A new suspicion empties the window, and new shares end the run.
+        let window = self.history.since(since + REPORTED);
+        let all =
+            if self.run.since >= since && self.run.calls.issued > window.issued { self.run.calls } else { window };
+        [1, 2, 4].map(|it| it * PERSISTENT).into_iter().filter(|seconds| *seconds <= age).find_map(|seconds| {
+            let (calls, latest) = (self.history.last(seconds), self.callers.latest(now));
+            let earlier = all + calls.scaled(-1.0);
+            let comparison = calls.against(earlier, Signal::Errors);
+            let has_fallen = earlier.against(calls, Signal::Errors).is_worse(P.suspicion);
+            let has_risen = comparison.is_worse(P.suspicion) && comparison.reference < 0.5;
+            let lasts = 2.0 * latest.level(Signal::Errors) > comparison.level;
+            ((has_risen || has_fallen) && lasts).then_some(Symptom { calls, seconds, comparison })
+        })
+    }
+
     /// Starts a new run, because shares have changed.
     pub(super) fn restart(&mut self, now: Duration) {
         self.run = Run { since: now, ..Run::default() };
@@ -254,7 +272,7 @@ impl Path {
 
     /// The time until its next test.
     pub(super) fn backoff(&self, avoided: &Avoided, hold_down: Duration) -> Duration {
-        if avoided.is_slow() && avoided.is_unconfirmed() {
+        if avoided.is_unconfirmed() {
             return P.persistence;
         }
         let (first, most) = if avoided.is_slow() { (3, MOST_STRIKES + 1) } else { (2, MOST_STRIKES) };

@@ -22,6 +22,8 @@ const WORST_GAP: f64 = 0.3;
 const FIRST_SHARE: (f64, f64) = (0.005, 0.05);
 /// The same for a slow path. A trickle cannot warm a cache.
 const FIRST_SLOW_SHARE: (f64, f64) = (0.05, 0.15);
+/// The calls that fail each second, or are slow at one time, during the test that confirms a symptom.
+const CONFIRMING: f64 = 1.6;
 /// The most that one step adds to the share.
 const LARGEST_STEP: f64 = 0.3;
 /// The fraction of its load that the first step adds to a destination that was overloaded. Further steps double, within its room.
@@ -84,9 +86,9 @@ impl Avoided {
         matches!(self.evidence, Evidence::Latency { .. }) && !self.overloaded
     }
 
-    /// Streams that end can pass for slow calls, but not once they are set aside and new calls are made.
+    /// Streams or one caller's errors that end by themselves look as if leaving had helped. So those must show again.
     pub(super) fn is_unconfirmed(&self) -> bool {
-        matches!(self.evidence, Evidence::Latency { .. }) && self.bad == Counts::default()
+        !self.is_unreachable() && !self.overloaded && self.bad == Counts::default()
     }
 
     /// Whether this error `ratio` describes it better than its evidence does. `answers` is the result of the last probe.
@@ -119,6 +121,8 @@ pub(super) struct Recovery<'a> {
     /// The source's calls on its other paths during this path's run, and their usual error ratio.
     pub(super) elsewhere: Counts,
     pub(super) usual_errors: f64,
+    /// How long this path's calls usually take.
+    pub(super) usual_latency: f64,
     /// The source's calls per second, and its number of avoided paths.
     pub(super) rate: f64,
     pub(super) avoided: usize,
@@ -141,10 +145,10 @@ impl Recovery<'_> {
     /// not lower the standard. A slow path needs only to have become faster.
     fn hypotheses(&self, avoided: &Avoided) -> (Signal, f64, f64) {
         let gap = match avoided.evidence {
-            Evidence::Latency { seconds, reference } if avoided.is_slow() => {
-                let (good, bad) =
-                    if avoided.is_unconfirmed() { (reference, 0.7 * seconds) } else { (seconds, seconds) };
-                return (Signal::Latency, good.min(seconds / 3.0), bad);
+            Evidence::Latency { seconds, .. } if avoided.is_slow() => {
+                let part = if avoided.is_unconfirmed() { 0.75 } else { 1.0 };
+                let bad = (part * seconds).max(3.0 * self.usual_latency.min(seconds / 2.0));
+                return (Signal::Latency, bad / 3.0, bad);
             }
             Evidence::Errors { ratio, reference } if !avoided.overloaded => (ratio - reference) / (1.0 - reference),
             _ => WORST_GAP,
@@ -154,9 +158,11 @@ impl Recovery<'_> {
 
     fn examine(&self, path: &Path, avoided: &Avoided) -> Option<Finding> {
         let ((signal, good, bad), run) = (self.hypotheses(avoided), path.run.calls);
-        // Where calls stay open much longer everywhere, streams have been taken for slowness.
-        let is_mistaken = signal == Signal::Latency && self.elsewhere.duration() >= P.latency_ratio.powi(2) * bad;
-        let strength = if is_mistaken { -P.decision } else { run.favors(signal, good, bad) };
+        let strength = run.favors(signal, good, bad);
+        // Whatever ails it, it is the better choice.
+        if self.elsewhere_fails && avoided.overloaded && run.succeeded() > run.failed + P.hint {
+            return self.elsewhere.against(run, Signal::Errors).is_worse(P.decision).then_some(Finding::Healthy);
+        }
         let has_slowed = avoided.step.is_some_and(|(_, before)| run.against(before, Signal::Latency).is_worse(P.hint));
         let is_unproven = self.scope.is_unproven(self.to) && avoided.floor > 0.0;
         if (avoided.overloaded || has_slowed || is_unproven) && self.scope.falls_behind(self.to, path) {
@@ -165,12 +171,18 @@ impl Recovery<'_> {
         let fails_more =
             |calls: Counts, strength| calls.at_best().against(self.elsewhere, Signal::Errors).is_worse(strength);
         let failing = path.suspect.map(|it| it.symptom).filter(|it| it.comparison.signal == Signal::Errors);
-        let needed = if avoided.floor > 0.0 { P.verdict + P.hint } else { P.verdict - P.hint };
+        let first = if avoided.is_unconfirmed() { P.verdict / 2.0 } else { P.verdict - P.hint };
+        let needed = if avoided.floor > 0.0 { P.verdict + P.hint } else { first };
         let is_still_bad = strength >= needed && (signal == Signal::Latency || fails_more(run, P.hint));
-        if is_still_bad || failing.is_some_and(|symptom| fails_more(symptom.calls, P.verdict)) {
+        // It is no place to hold calls, even if those elsewhere fail too.
+        let is_lost = avoided.floor > 0.0 && run.mostly_fail() && !self.scope.are_queued(self.to, run);
+        let is_lost = is_lost && path.history.last(PERSISTENT).mostly_fail();
+        if is_still_bad || is_lost || failing.is_some_and(|symptom| fails_more(symptom.calls, P.verdict)) {
             return Some(Finding::Faulty);
         }
-        (strength <= -P.decision).then_some(Finding::Healthy)
+        // A symptom that does not show again within seconds had another cause.
+        let spent = self.scope.now.saturating_sub(path.run.since).div_duration_f64(2 * LASTING).min(1.0);
+        (strength <= -P.decision * if avoided.is_unconfirmed() { 1.0 - spent } else { 1.0 }).then_some(Finding::Healthy)
     }
 
     /// Acts on the path's calls. Returns whether they have shown the capacity of its destination.
@@ -185,7 +197,7 @@ impl Recovery<'_> {
         // Trying for more room costs nothing if the calls would fail anyway.
         let is_urgent = avoided.overloaded && self.elsewhere_fails;
         let (wait, dwell) =
-            if is_urgent { (path.backoff(&avoided, LASTING), 2 * REPORTED) } else { (Duration::MAX, ramp / STEPS) };
+            if is_urgent { (LASTING * (1 + path.strikes.min(1)), 2 * REPORTED) } else { (Duration::MAX, ramp / STEPS) };
         let found = self.examine(path, &avoided).filter(|_| path.has_reported(now));
         let measured = now.saturating_sub(path.run.since);
         let (excess, of_displaced) = self.scope.excess(self.to);
@@ -194,13 +206,15 @@ impl Recovery<'_> {
         if path.is_unreachable() && (succeeds || (!self.is_rescued && self.scope.answers(self.to))) {
             return release(path, now);
         }
-        let is_draining =
-            avoided.overloaded && self.scope.are_queued(self.to, path.callers.latest(now)) && measured < P.window;
+        let is_draining = avoided.overloaded
+            && self.scope.are_queued(self.to, path.callers.latest(now))
+            && measured < P.window
+            && found != Some(Finding::Healthy);
         let mut learns = false;
         match (avoided.step, found) {
             // The calls that overloaded it have gone elsewhere.
             _ if avoided.overloaded && path.share == 0.0 && measured >= REPORTED => return release(path, now),
-            (_, Some(found @ (Finding::Faulty | Finding::Overloaded))) if avoided.cap() > 0.0 => {
+            (_, Some(found @ (Finding::Faulty | Finding::Overloaded))) if avoided.cap() > 0.0 && !path.is_forced() => {
                 let relief = path.share - (path.share * excess).max(path.displaced() * of_displaced);
                 let is_base = path.displaced() <= P.after_tie.0;
                 learns = found == Finding::Overloaded
@@ -222,13 +236,17 @@ impl Recovery<'_> {
             (None, Some(Finding::Healthy)) if path.is_forced() && path.suspect.is_none() && !avoided.overloaded => {
                 return release(path, now);
             }
+            (None, _) if (P.persistence..LASTING).contains(&measured) && self.are_streams(path, &avoided) => {
+                path.callers.hold_open_calls();
+                return release(path, now);
+            }
             (None, _) if (self.is_due(&avoided) || measured >= wait) && !is_draining => {
                 avoided.step = Some((self.next_share(&avoided, 0.0), path.run.calls));
                 avoided.generation = self.scope.generation(self.to);
                 path.reach.forget_calls();
                 path.callers.hold_open_calls();
             }
-            (Some(_), Some(Finding::Healthy)) if avoided.is_slow() && avoided.is_unconfirmed() => {
+            (Some(_), Some(Finding::Healthy)) if avoided.is_unconfirmed() => {
                 return release(path, now);
             }
             (Some(_), _) if measured < dwell => return false,
@@ -258,6 +276,16 @@ impl Recovery<'_> {
         path.avoided = Some(avoided);
         path.start_over(now);
         learns
+    }
+
+    /// Whether the calls that looked slow are still in progress, although it has had no new ones for some seconds. In the test
+    /// that confirms slowness, one stream is enough to mislead.
+    fn are_streams(&self, path: &Path, avoided: &Avoided) -> bool {
+        let Evidence::Latency { seconds, reference } = avoided.evidence else { return false };
+        let ended = (seconds - reference).min(P.persistence.as_secs_f64()) / 2.0;
+        let least = (seconds - reference - ended) * self.rate * avoided.share_before;
+        let least = if avoided.is_unconfirmed() || seconds > 2.0 { least } else { 0.0 };
+        avoided.is_slow() && path.strikes == 0 && path.callers.unheld(self.scope.now) >= least.max(1.0)
     }
 
     fn is_outdated(&self, path: &Path, avoided: &Avoided) -> bool {
@@ -290,12 +318,16 @@ impl Recovery<'_> {
     fn next_share(&self, avoided: &Avoided, added: f64) -> f64 {
         if avoided.floor > 0.0 {
             let cautious = (CAUTIOUS_STEP * self.scope.flow(self.to) / self.rate.max(0.1)).max(2.0 * added);
-            let room = self.scope.room(self.to, 0.0).filter(|_| !self.elsewhere_fails);
-            let cautious = room.map_or(cautious, |room| cautious.min(room / self.rate.max(0.1)));
+            let room = self.scope.room(self.to, 0.0).map_or(cautious, |room| room / self.rate.max(0.1));
+            let cautious = if self.elsewhere_fails { cautious.max(room) } else { cautious.min(room) };
             let step = if avoided.overloaded { cautious } else { avoided.floor * (P.growth - 1.0) };
             return (avoided.floor + step.clamp(FIRST_SHARE.0, LARGEST_STEP)).min(1.0);
         }
         let (signal, good, bad) = self.hypotheses(avoided);
+        if avoided.is_unconfirmed() {
+            let excess = if signal == Signal::Errors { bad - good } else { bad };
+            return (CONFIRMING / (self.rate.max(0.1) * excess)).clamp(FIRST_SLOW_SHARE.1, 1.0);
+        }
         let sample = -P.decision / Counts::at(signal, good, 1.0).favors(signal, good, bad);
         let (least, most) = if avoided.is_slow() { FIRST_SLOW_SHARE } else { FIRST_SHARE };
         (3.0 * sample / (self.rate.max(0.1) * P.window.as_secs_f64())).clamp(least, most)

@@ -36,11 +36,22 @@ pub(super) fn is_paying(here: &[&Path], there: &[&Path]) -> bool {
     pairs.chain([all]).any(|(here, there)| here.at_best().against(there, Signal::Errors).is_worse(needed))
 }
 
+/// Whether some caller that fails `here` seems not to `there`. Another caller's errors, on both sides, could hide that.
+pub(super) fn spares_a_caller(here: &[&Path], there: &Path) -> bool {
+    let (here, there) = (by_caller(here), by_caller(&[there]));
+    let needed = P.hint / 2.0 + (here.len() as f64).ln() / 2.0;
+    let mut pairs = here.iter().filter_map(|(id, run)| Some((run.level(Signal::Errors), there.get(id)?.at_worst())));
+    pairs.any(|(level, there)| level > 2.0 * P.error_gap && there.favors(Signal::Errors, 0.0, level) <= -needed)
+}
+
 /// Whether `symptom` clearly spares the callers that make a fifth of the calls `here`, and no other fails nearly every call.
 pub(super) fn is_partial(here: &[&Path], symptom: &Symptom) -> bool {
     let runs = || here.iter().flat_map(|path| path.callers.strict_runs());
     let spared: Counts = runs().filter(|run| symptom.shows_in(*run) <= -P.decision).sum();
-    5.0 * spared.issued > runs().sum::<Counts>().issued && !runs().any(Counts::fails_altogether)
+    let (all, worst) =
+        (runs().sum::<Counts>(), runs().max_by(|a, b| a.failed.total_cmp(&b.failed)).unwrap_or_default());
+    let rest = Some(all + worst.scaled(-1.0)).filter(|rest| symptom.shows_in(*rest) <= -P.verdict).unwrap_or_default();
+    5.0 * spared.issued.max(rest.issued) > all.issued && !runs().any(Counts::fails_altogether)
 }
 
 /// The calls `here` and `there` in the last 2, 4, 8, 16 and 32 seconds, as far as their shares have been the same.

@@ -119,7 +119,7 @@ pub(super) struct Sight<'a> {
     pub(super) better: bool,
     /// The time since it came back, if its own cluster reports it as recovering.
     pub(super) recovering: Option<Duration>,
-    /// Whether the limit on the path to it was raised or lifted. That ends a hold-down or a recovery ramp.
+    /// Whether the path to it was avoided, and no longer is. That ends a hold-down or a recovery ramp, unlike a mere trial.
     pub(super) released: bool,
     /// The drains whose scope includes it.
     pub(super) drains: &'a [&'a ActiveDrain],

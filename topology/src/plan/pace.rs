@@ -421,7 +421,7 @@ impl<'a> Pacer<'a> {
             load,
             better: spot.before.is_none_or(|before| health(before) < now),
             recovering: spot.recovering,
-            released: spot.is_released(),
+            released: spot.is_released() && spot.limit_before.is_some_and(|limit| limit.share() == 0.0),
             drains: &spot.drains,
             in_force: &spot.in_force,
             drained_already: self.starting(),
@@ -484,7 +484,11 @@ impl<'a> Pacer<'a> {
         if self.surge.left(self.now).is_some() && !ramping && !leaving {
             return Decision { drifting: previous.drifting, returning: previous.returning, ..go(Step::Stay) };
         }
-        if relieves_overload(changes, &self.target.client, self.view, self.policy) {
+        // Load returns to a limited path only because the others are full, perhaps with other sources' calls.
+        let is_forced_back = |spot: &Spot<'_>| spot.limit.is_some() && spot.target_share() > spot.share() + DEAD_BAND;
+        if self.spots.values().any(is_forced_back)
+            || relieves_overload(changes, &self.target.client, self.view, self.policy)
+        {
             return go(Step::All);
         }
         if gap < DEAD_BAND && !ramping {

@@ -9,12 +9,14 @@
 
 mod roles;
 mod steps;
+mod streams;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use self::streams::OpenCalls;
 use super::counts::{Comparison, Counts, Signal};
 use super::history::Symptom;
 use super::model::Evidence;
@@ -22,7 +24,6 @@ use super::parameters::P;
 use super::path::{Path, PathMap};
 use super::scope::Scope;
 use super::stored::pairs;
-use super::streams::OpenCalls;
 use crate::flat_map::FlatMap;
 use crate::names::Locality;
 
@@ -38,6 +39,7 @@ const LEAST_SAMPLE: f64 = 0.5;
 pub(super) struct Shift {
     /// What started it, at the worst that was seen.
     pub(super) symptom: Symptom,
+    began: Duration,
     /// Since when each origin has had it.
     #[serde(with = "pairs")]
     pub(super) origins: FlatMap<Locality, Duration>,
@@ -55,10 +57,10 @@ pub(super) struct Shift {
     /// The comparison behind the last step.
     compared: Option<Comparison>,
     /// Whether only some callers have the errors, as with a quota.
-    is_partial: bool,
+    pub(super) is_partial: bool,
+    /// Whether other paths have had the symptom without getting its calls, which no overload explains.
+    pub(super) is_shared: bool,
     open: OpenCalls,
-    /// Whether slow calls have fallen in number with the share.
-    are_slow: bool,
     /// Whether the origins' calls have queued, and those of them that had not carried such a load before.
     pub(super) queued: bool,
     pub(super) overloaded: BTreeSet<Locality>,
@@ -115,6 +117,7 @@ impl Shift {
         let share = |path: &Path| path.covered.as_ref().map_or(path.share, |it| it.share_before.max(path.share));
         let mut shift = Self {
             symptom,
+            began: field.scope.now,
             sampled: FlatMap::default(),
             shares_before: field
                 .paths
@@ -128,8 +131,8 @@ impl Shift {
             confirmed: false,
             compared: None,
             open: OpenCalls::default(),
-            are_slow: false,
             is_partial: false,
+            is_shared: false,
             queued: false,
             overloaded: BTreeSet::new(),
             rate: field.rate,
@@ -142,6 +145,8 @@ impl Shift {
         let is_useful = shift.sample_avoided(field) || (can_move && shift.candidates(field).next().is_some());
         is_useful.then(|| {
             shift.follow_symptom(Counts::default(), field);
+            let others = Vec::from_iter(shift.candidates(field).cloned());
+            others.iter().for_each(|to| shift.follow_shared(&field.paths[to]));
             shift.begin_trial(field);
             shift
         })
@@ -185,7 +190,7 @@ impl Shift {
 
     /// Whether the receivers did better while the origins still had the symptom.
     pub(super) fn has_helped(&self) -> bool {
-        self.steps > 0 && (self.signal() == Signal::Errors || self.are_slow)
+        self.steps > 0 && (self.signal() == Signal::Errors || (self.open.are_slow && self.steps > 1))
     }
 
     /// Whether the symptom is more than a burst.
@@ -248,18 +253,15 @@ impl Shift {
             let part = if is_far && self.signal() == Signal::Errors { 1.5 * self.severity() } else { 0.5 };
             (size * if is_far { part.min(1.0) } else { 1.0 }).min(room.sum()).max(whole * P.after_tie.0)
         });
-        let recent: Counts = self.origins(field.paths).iter().map(|path| path.history.last(2)).sum();
-        let rate = field.rate * self.origins(field.paths).iter().map(|path| path.share).sum::<f64>();
-        let (latency, usual) = (recent.level(Signal::Latency), self.symptom.comparison.reference);
-        self.open = OpenCalls::new(rate, latency, usual, field.paths, scope);
-        (self.moved, self.steps, self.evidence, self.are_slow) = (nearest.unwrap_or_default(), 0, 0.0, false);
+        (self.moved, self.steps, self.evidence) = (nearest.unwrap_or_default(), 0, 0.0);
+        self.open = self.open_calls(field);
         self.resample(field);
     }
 
     /// Sets the shares of the sampled paths, of which the nearest get their trials first, and measures anew.
     fn resample(&mut self, field: &mut Field<'_>) {
         let (scope, whole) = (field.scope, self.whole());
-        let size = trial_size(whole * field.rate, self.symptom.comparison.excess()) / 2.0;
+        let size = 0.4 * trial_size(whole * field.rate, self.symptom.comparison.excess());
         let on_trial = field.allowed.iter().filter(|to| self.sampled.get(*to).is_some_and(|it| it.on_trial));
         let first = Vec::from_iter(on_trial.take((P.largest_trial / size) as usize));
         let outside = (LEAST_SAMPLE * self.severity().powi(2) / field.rate).clamp(P.after_tie.1, P.after_tie.0);

@@ -5,8 +5,8 @@ use std::time::Duration;
 use super::{Field, Sampled, Shift};
 use crate::estimate::counts::{Comparison, Counts, Signal};
 use crate::estimate::parameters::P;
-use crate::estimate::path::PathMap;
-use crate::estimate::sides::{is_paying, lead};
+use crate::estimate::path::{Path, PathMap};
+use crate::estimate::sides::{is_paying, lead, spares_a_caller};
 use crate::names::Locality;
 
 impl Shift {
@@ -17,7 +17,8 @@ impl Shift {
             self.resembles(here, calls) >= P.decision && !here.against(calls, signal).is_worse(P.hint / 2.0)
         };
         let region = receivers.iter().filter(|other| other.region == to.region).map(|other| paths[other].run.calls);
-        is_bad(own) || (self.resembles(here, own) > -P.hint && is_bad(region.sum()))
+        (is_bad(own) || (self.resembles(here, own) > -P.hint && is_bad(region.sum())))
+            && !(signal == Signal::Errors && spares_a_caller(&self.origins(paths), &paths[to]))
     }
 
     /// The strength with which `calls` are like those `here`, rather than as usual.
@@ -25,6 +26,16 @@ impl Shift {
         let Comparison { signal, reference, .. } = self.symptom.comparison;
         let bad = (here + self.symptom.calls.scaled(1.0 / self.symptom.seconds as f64)).level(signal);
         calls.favors(signal, reference, bad)
+    }
+
+    /// Takes the errors on `other` for shared ones, if it has fewer than the origins. Otherwise they would pass for a tie.
+    pub(super) fn follow_shared(&mut self, other: &Path) {
+        let (own, usual) = (other.history.last(usize::MAX), &mut self.symptom.comparison);
+        let is_better = self.symptom.calls.against(own, Signal::Errors).is_worse(P.verdict) && !self.queued;
+        if usual.signal == Signal::Errors && other.cap().is_none() && is_better && own.level(Signal::Errors) < 0.5 {
+            self.is_shared |= own.level(Signal::Errors) > usual.reference + P.error_gap;
+            usual.reference = usual.reference.max(own.level(Signal::Errors));
+        }
     }
 
     /// Caps a receiver that is as bad as the origins.
@@ -55,6 +66,7 @@ impl Shift {
             Vec::from_iter(on_trial.filter_map(|(to, _)| Some((to.clone(), self.may_return(to, here, field)?))));
         let involved = self.origins.len() + self.sampled.len();
         for to in &better {
+            self.follow_shared(&field.paths[to]);
             match self.sampled.get_mut(to).filter(|_| field.paths[to].cap().is_some()) {
                 Some(sampled) => sampled.on_trial = true,
                 None => drop((self.origins.remove(to), self.sampled.remove(to))),
@@ -102,7 +114,7 @@ impl Shift {
             Signal::Errors => (2.0 * level / (1.0 + level)).max(level + 0.05),
             Signal::Latency => P.latency_ratio * level,
         };
-        let strength = own.at_worst().favors(signal, level, worse.max(left_at));
+        let strength = own.at_worst().favors(signal, level, worse.max(usual + 0.7 * (left_at - usual)));
         let is_better = here.at_best().against(own.at_worst(), signal).is_worse(P.verdict);
         let is_healed = left_at == 0.0 || own.favors(signal, usual, left_at) <= -P.decision;
         let spares = own.level(Signal::Errors) < 0.5 && is_paying(&self.origins(field.paths), &[path]);
@@ -115,6 +127,7 @@ impl Shift {
         // A tie goes to the plan without faults.
         let is_tie = self.resembles(here, own) >= P.decision && !here.against(own, signal).is_worse(P.hint / 2.0);
         let is_pointless = is_tie && (path.share_without_limits == 0.0 || here.fails_altogether());
-        (is_pointless || strength >= P.decision || now >= path.run.since + P.window).then_some(false)
+        let is_worse = strength >= P.decision || own.at_best().against(here, signal).is_worse(P.hint);
+        (is_pointless || is_worse || now >= path.run.since + P.window).then_some(false)
     }
 }

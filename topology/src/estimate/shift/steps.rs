@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use super::{End, Field, LASTING, REMAINDER, Shift};
-use crate::estimate::counts::{Counts, Signal};
+use crate::estimate::counts::{Comparison, Counts, Signal};
 use crate::estimate::parameters::{P, REPORTED};
 use crate::estimate::path::Path;
 use crate::estimate::sides::{is_partial, is_paying, newest_spans, sides};
+use crate::flat_map::FlatMap;
 use crate::names::Locality;
 
 impl Shift {
@@ -15,26 +16,32 @@ impl Shift {
         let now = field.scope.now;
         self.sampled.retain(|to, _| field.allowed.contains(to));
         self.origins.retain(|to, _| field.paths.get(to).is_some_and(|path| !path.is_unreachable()));
-        // The Rust client leaves a failing locality by itself.
-        let is_called = |path: &Path| now < path.run.since + 2 * LASTING || path.rate(now) > 0.01;
-        self.origins.retain(|to, _| field.paths[to].share > 0.0 && is_called(&field.paths[to]));
-        if self.origins.is_empty() {
-            return Some(End::Void);
-        }
         // The planner returns calls that can go nowhere else, and its plan without faults may have changed.
-        let has_gained = |(to, path): &(&Locality, &Path)| {
+        let has_changed = |(to, path): &(&Locality, &Path)| {
             let cap = self.cap(to, field.paths).or(path.cap()).unwrap_or(1.0);
             let most = if self.origins.contains_key(to) { self.share_before(to) } else { cap };
-            path.share > most + REMAINDER && now >= path.run.since + REPORTED && !path.is_unreachable()
+            let has_lost = self.origins.contains_key(to) && path.share > 0.0 && path.share < cap - REMAINDER;
+            (path.share > most + REMAINDER || has_lost) && now >= path.run.since + REPORTED && !path.is_unreachable()
         };
-        let gained = field.paths.iter().map(|(to, path)| (to, &**path)).filter(has_gained);
-        let gained = gained.filter_map(|(to, path)| Some((to.clone(), path.suspect?)));
-        for (to, suspect) in Vec::from_iter(gained) {
+        let changed = field.paths.iter().map(|(to, path)| (to, &**path)).filter(has_changed);
+        let changed = changed.filter_map(|(to, path)| Some((to.clone(), path.suspect?)));
+        for (to, suspect) in Vec::from_iter(changed) {
             self.sampled.remove(&to);
             self.shares_before.insert(to.clone(), field.paths[&to].share);
             self.origins.insert(to, suspect.since);
             self.begin_trial(field);
         }
+        let is_called = |path: &Path| match path.share > 0.0 {
+            // The Rust client leaves a failing locality by itself.
+            true => now < path.run.since + 2 * LASTING || path.rate(now) > 0.01,
+            // The planner moves the calls that it forces on avoided paths whenever a limit changes.
+            false => path.avoided.is_some() && now < path.run.since + 2 * REPORTED,
+        };
+        self.origins.retain(|to, _| is_called(&field.paths[to]));
+        if self.origins.is_empty() {
+            return Some(End::Void);
+        }
+        self.renew_ties(field);
         if self.is_tied() == self.candidates(field).next().is_some() {
             self.begin_trial(field);
         }
@@ -50,7 +57,8 @@ impl Shift {
         let latest: Counts = origins.iter().map(|path| path.callers.latest(now)).sum();
         let mut recent = newest_spans(&origins, &[], now).map(|(calls, _)| calls).chain([latest]);
         // Slow calls come in bursts, so fewer of them are not enough.
-        let usual = P.latency_ratio * self.symptom.comparison.reference + P.latency_gap;
+        let Comparison { level, reference, .. } = self.symptom.comparison;
+        let usual = (P.latency_ratio * reference + P.latency_gap).max(level / 5.0);
         let shows_none = |calls: Counts, strength: f64| {
             self.symptom.shows_in(calls) <= -strength
                 && (self.signal() == Signal::Errors || calls.level(Signal::Latency) <= usual)
@@ -70,18 +78,21 @@ impl Shift {
         if is_cured {
             return Some(End::Cured);
         }
-        if is_overdue && self.signal() == Signal::Latency && !receivers.is_empty() && !self.are_slow {
+        if self.signal() == Signal::Latency && !receivers.is_empty() && self.are_streams(measured, field) {
             return Some(End::Streams);
         }
         let is_current = self.symptom.shows_in(latest) > 0.0;
-        if self.signal() == Signal::Errors && self.steps == 0 {
+        if self.signal() == Signal::Errors {
             // The first reports at new shares may be too few to show it again.
-            self.is_partial =
-                is_partial(&self.origins(field.paths), &self.symptom) || (self.is_partial && measured < LASTING);
+            self.is_partial = is_partial(&self.origins(field.paths), &self.symptom)
+                || (self.is_partial && (measured < LASTING || self.steps > 0));
         }
         // An overload spares no caller.
         if self.is_partial {
             (self.queued, self.overloaded) = (false, BTreeSet::new());
+        }
+        if self.is_shared {
+            receivers.iter().for_each(|to| self.follow_shared(&field.paths[to]));
         }
         let is_strained =
             |to: &Locality| field.scope.is_beyond_proof(to) && field.scope.falls_behind(to, &field.paths[to]);
@@ -91,21 +102,49 @@ impl Shift {
         let is_as_bad =
             |to: &Locality| is_strained(to) || is_lost(to) || self.is_as_bad(to, here, &receivers, field.paths);
         let as_bad = self.candidates(field).filter(|to| is_overdue || (receivers.contains(to) && is_as_bad(to)));
-        let as_bad = Vec::from_iter(as_bad.map(|to| (to.clone(), is_overdue || is_strained(to))));
-        let has_spread = self.steps > 0 && !receivers.is_empty() && as_bad.len() >= receivers.len();
+        let as_bad = Vec::from_iter(as_bad.map(|to| (to.clone(), is_overdue || is_strained(to) || self.steps > 0)));
+        let has_spread = self.steps > 0 && !self.is_shared && !receivers.is_empty() && as_bad.len() >= receivers.len();
         if has_spread && !self.origins.keys().chain(&receivers).any(|to| field.scope.falls_behind(to, &field.paths[to]))
         {
             return Some(End::Followed);
         }
         if !as_bad.is_empty() {
+            self.is_shared |= self.steps == 0 && as_bad.iter().any(|(_, waits)| !waits);
             as_bad.into_iter().for_each(|(to, waits)| self.add(&to, waits, field));
             self.begin_trial(field);
             return None;
         }
-        if !is_current || self.compare_capped(here, field) || receivers.is_empty() {
+        // Few slow calls may be in progress at a small share.
+        let goes_on = is_current || (self.signal() == Signal::Latency && self.steps > 0);
+        if !goes_on || self.compare_capped(here, field) || receivers.is_empty() {
             return None;
         }
         self.compare(here, there, &receivers, field)
+    }
+
+    /// Compares all paths anew if the origins' errors have changed since a tie, which says nothing about that change.
+    fn renew_ties(&mut self, field: &mut Field<'_>) {
+        let has_tied =
+            (self.is_tied() || !self.sampled.is_empty() || self.is_shared) && self.signal() == Signal::Errors;
+        let changes = self
+            .origins
+            .keys()
+            .filter(|_| has_tied)
+            .filter_map(|to| field.paths[to].change(self.began, field.scope.now));
+        // A queue that grows or drains changes the errors too.
+        let Some(mut symptom) = changes.into_iter().find(|it| !self.queued || it.calls.fails_altogether()) else {
+            return;
+        };
+        // New errors come on top of the shared ones.
+        let has_risen = symptom.comparison.excess() > 0.0;
+        symptom.comparison.reference = if has_risen { symptom } else { self.symptom }.comparison.reference;
+        if self.steps > 0 {
+            self.symptom.comparison.reference = symptom.comparison.reference;
+        } else if symptom.comparison.excess() >= 2.0 * P.error_gap {
+            (self.symptom, self.is_partial, self.is_shared) = (symptom, false, self.is_shared || has_risen);
+            (self.sampled, self.began) = (FlatMap::default(), field.scope.now);
+            self.begin_trial(field);
+        }
     }
 
     /// The report that raised the suspicion may have covered only the fault's first moments. Returns whether it is now another
@@ -146,19 +185,6 @@ impl Shift {
         }
         let (kept, whole) = (self.kept(field.paths), self.whole());
         let compared = here.at_best().against(there.at_worst(), signal);
-        // A queue takes time to drain, and so may be longer than at the start.
-        if signal == Signal::Latency && !self.are_slow && compared.is_worse(0.0) {
-            match self.open.are_slow(
-                self.moved / whole,
-                now.saturating_sub(origins[0].run.since),
-                field.paths,
-                field.scope,
-            ) {
-                Some(false) if self.steps > 0 || self.overloaded.is_empty() => return Some(End::Streams),
-                None if kept < 0.55 => return None,
-                found => self.are_slow = found == Some(true),
-            }
-        }
         let needed = if self.evidence < 2.0 * P.verdict { P.hint } else { P.hint / 2.0 };
         // Errors that fall with the share may be a quota, which the receivers are about to reach.
         let has_shrunk = self.steps > 0 && self.symptom.calls.against(here, signal).is_worse(P.decision);
@@ -166,10 +192,14 @@ impl Shift {
             self.resembles(here, there.at_worst()) <= -if signal == Signal::Errors { 1.5 * P.hint } else { P.hint };
         // The planner keeps calls where they are if the receivers are at their configured capacity.
         let is_followed = origins.iter().map(|path| path.share).sum::<f64>() <= kept * whole + P.after_tie.0 / 2.0;
-        // Streams that pile up on the receivers make them look less slow, but not fast.
-        let is_clear = (is_spared || signal == Signal::Errors)
-            && compared.is_worse(if is_spared && !has_shrunk { needed } else { P.verdict });
-        if !is_clear || (self.steps > 0 && self.evidence + compared.strength < P.verdict) {
+        let is_better = compared.is_worse(if is_spared && !has_shrunk { needed } else { P.verdict });
+        let is_clear = match signal {
+            // Streams that pile up on the receivers make them look less slow, but not fast.
+            Signal::Latency if !self.overloaded.is_empty() && !is_better => false,
+            Signal::Latency => is_spared && !(self.steps > 0 && kept < 0.55 && self.open.are_in_doubt()),
+            Signal::Errors => is_better && (self.steps == 0 || self.evidence + compared.strength >= P.verdict),
+        };
+        if !is_clear {
             return None;
         }
         let is_overload = signal == Signal::Errors && self.overloaded.iter().any(|to| field.scope.is_unproven(to));
@@ -179,7 +209,7 @@ impl Shift {
         }
         let is_total = here.fails_altogether() && compared.is_worse(P.verdict);
         // At half of the calls, it shows whether the symptom follows them.
-        let is_tested = if signal == Signal::Latency { self.are_slow } else { self.steps > 0 || is_total };
+        let is_tested = self.steps > 0 || is_total;
         let mut step = whole * if is_tested { kept } else { kept - 0.5 };
         if is_overload {
             let excess: f64 = self.origins.keys().map(|to| field.paths[to].share * field.scope.excess(to).0).sum();
@@ -190,7 +220,7 @@ impl Shift {
         {
             step = step.min(self.room(receivers, field));
         }
-        (self.steps, self.evidence) = (self.steps + 1, self.evidence + compared.strength);
+        (self.steps, self.evidence) = (self.steps + 1, self.evidence + compared.strength.max(0.0));
         (self.moved, self.compared) = (self.moved + step.max(0.0), Some(compared));
         self.confirmed |= signal == Signal::Errors && kept < 0.505;
         let is_last = kept - step.max(0.0) / whole < if is_overload { P.after_tie.0 } else { REMAINDER };
@@ -198,7 +228,8 @@ impl Shift {
             let all: Counts = origins.iter().map(|path| path.history.last(usize::MAX)).sum();
             self.symptom.comparison.level =
                 if signal == Signal::Latency { all.level(signal) } else { self.symptom.comparison.level };
-            return Some(End::Left);
+            let matters = self.symptom.comparison.is_worse(0.0);
+            return Some(if matters || signal == Signal::Errors { End::Left } else { End::Streams });
         }
         self.resample(field);
         None

@@ -236,6 +236,7 @@ impl Paths {
                 scope,
                 elsewhere: others().map(|(_, path)| path.history.since(since.saturating_sub(REPORTED / 2))).sum(),
                 usual_errors: if usually.finished > 0.0 { usually } else { scope.service }.level(Signal::Errors),
+                usual_latency: self.paths[to].usual(Counts::default()).without_streams(),
                 rate: self.rate,
                 avoided: avoided.len(),
                 elsewhere_fails: self.paths.iter().any(|(other, path)| {

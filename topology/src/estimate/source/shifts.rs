@@ -27,6 +27,7 @@ pub(super) struct Relapse {
     /// How many shifts in a row have ended that way, and whether its calls queued.
     count: u32,
     queued: bool,
+    was_harmful: bool,
     /// Whether moving calls has been seen not to help.
     is_futile: bool,
     /// When the source last had a symptom.
@@ -37,10 +38,12 @@ impl Relapse {
     /// Whether it is worth shifting calls again for `suspect`. It must last, and wait if that is futile.
     fn allows(&self, suspect: &Suspect, path: &Path, now: Duration) -> bool {
         let (signal, recent) = (suspect.symptom.comparison.signal, path.history.last(PERSISTENT));
-        let is_worse = recent.against(self.symptom.calls, signal).is_worse(P.suspicion)
+        let is_worse = recent.against(self.symptom.calls.scaled(4.0), signal).is_worse(P.suspicion)
             || (signal, self.symptom.comparison.signal) == (Signal::Errors, Signal::Latency) && self.is_futile;
-        path.history.last(1).fails_altogether() && !self.symptom.calls.fails_altogether()
+        path.history.last(1).fails_altogether()
+            || ((self.was_harmful || self.queued) && recent.mostly_fail())
             || is_worse
+            || path.change(path.run.since, now).is_some_and(|it| it.comparison.excess() > 0.0)
             || match self.is_futile {
                 false => path.history.has_lasted(&suspect.symptom) || now >= suspect.since + 2 * LASTING,
                 true => now >= suspect.since + P.patience,
@@ -110,7 +113,11 @@ impl Paths {
             (symptom.comparison.signal == Signal::Errors, symptom.comparison.excess() * path.share)
         };
         let worst = suspects.iter().filter(is_due).reduce(|a, b| if rank(&a) < rank(&b) { b } else { a });
-        let worst = worst.map(|(.., suspect)| suspect.symptom);
+        let worst = worst.map(|(_, path, suspect)| {
+            path.change(path.run.since, now)
+                .filter(|it| self.relapse.is_some() && it.comparison.excess() > 0.0)
+                .unwrap_or(suspect.symptom)
+        });
         let Some(symptom) = worst.filter(|_| scope.context.modes.degraded == Mode::Enforce) else { return };
         let Comparison { signal, level, .. } = symptom.comparison;
         let is_alike = |it: Comparison| it.signal == signal && 2.0 * it.level >= level;
@@ -134,17 +141,21 @@ impl Paths {
         let (now, queued) = (scope.now, shift.queued && end == End::Cured);
         let relapses = self.relapse.take().filter(|it| it.queued == queued).map_or(0, |it| it.count);
         // Trouble may end by itself, or with the demand. An overload lasts until calls leave, and returns with them.
-        let has_lasted = relapses + u32::from(shift.has_helped()) + u32::from(!shift.overloaded.is_empty()) >= 2;
+        let has_helped = shift.has_helped() || (shift.steps > 0 && shift.origins.keys().any(|to| scope.is_learned(to)));
+        let has_lasted = relapses + u32::from(has_helped) + u32::from(!shift.overloaded.is_empty()) >= 2;
         let is_moved = shift.origins.keys().any(|to| self.paths[to].share < shift.share_before(to) - P.after_tie.0);
         let demand_stays = self.rate >= P.relief * shift.rate * (1.0 - shift.severity());
-        let relieved = queued && has_lasted && is_moved && demand_stays && !shift.is_tied();
+        let relieved = queued && has_lasted && is_moved && demand_stays && !shift.is_tied() && !shift.is_shared;
         let ties = shift.sampled.iter().map(|(to, sampled)| (to, &sampled.since));
         for (to, since) in shift.origins.iter().chain(ties) {
             let Some(path) = self.paths.get_mut(to).filter(|path| path.avoided.is_none()) else { continue };
             let is_origin = shift.origins.contains_key(to);
             let mut avoided = Avoided::new(shift.evidence(), *since, shift.share_before(to), scope.generation(to));
-            avoided.bad =
-                if shift.signal() == Signal::Errors || relieved { shift.symptom.calls } else { Counts::default() };
+            avoided.bad = if (shift.signal() == Signal::Errors && !shift.is_partial) || relieved {
+                shift.symptom.calls
+            } else {
+                Counts::default()
+            };
             if end == End::Streams {
                 path.callers.hold_open_calls();
             }
@@ -167,12 +178,23 @@ impl Paths {
         let is_futile = match end {
             End::Cured if relieved || !shift.sampled.is_empty() => return,
             End::Left | End::Void => return,
-            End::Cured | End::Followed => !shift.queued && (relapses > 0 || shift.steps > 0),
+            End::Cured | End::Followed => {
+                !shift.queued
+                    && ((relapses > 0 && (shift.steps > 0 || !shift.is_shared))
+                        || (shift.steps > 0 && (end == End::Cured || shift.is_partial)))
+            }
             End::Streams => relapses > 0,
             End::Harmful => true,
         };
         let (symptom, count) = (shift.symptom, relapses + 1);
-        self.relapse = Some(Box::new(Relapse { symptom, count, queued, is_futile: is_futile || count > 3, seen: now }));
+        self.relapse = Some(Box::new(Relapse {
+            symptom,
+            count,
+            queued,
+            was_harmful: end == End::Harmful,
+            is_futile: is_futile || count > 3,
+            seen: now,
+        }));
     }
 
     /// Caps the paths whose destinations queue under the calls that limits have moved there.

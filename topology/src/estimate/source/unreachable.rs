@@ -17,6 +17,7 @@ impl Paths {
         let unreachable = |path: &Path| path.avoided.as_ref().is_some_and(|it| it.state() == PathState::Unreachable);
         // One cut often takes several localities. Checking the standbys saves trying them in turn.
         let outage = self.paths.values().any(|path| unreachable(path) && path.reach.failing_for(now).is_some());
+        let has_lost = self.paths.values().any(|path| unreachable(path));
         let is_troubled = |path: &Path| path.suspect.is_some() || path.reach.failing_for(now).is_some();
         let urgent = self.paths.values().any(|path| path.share > P.largest_trial && is_troubled(path));
         let mut found = false;
@@ -27,7 +28,7 @@ impl Paths {
                 path.reach.reset_backoff();
             }
             let used = path.share > 0.0;
-            let unused = path.reach.is_idle(now) && (outage || (used && scope.source.silent));
+            let unused = path.reach.is_idle(now) && (outage || (used && (scope.source.silent || has_lost)));
             let usual_errors = || path.history.before(PERSISTENT, Counts::default()).level(Signal::Errors).min(0.9);
             let unanswered = unused || (used && path.reach.is_unanswered(usual_errors, now));
             if unanswered && !unreachable(path) && probe.is_some_and(|probe| path.reach.is_refuted_by(&probe, now)) {

@@ -25,7 +25,7 @@ fn warm(world: World) -> Run {
 }
 
 /// A world whose first region has no pods, so that its calls go to the others, 70 to 30.
-fn failed_over(seed: u64) -> World {
+pub fn failed_over(seed: u64) -> World {
     World::new(&[&[0, 0], &[3, 3], &[3, 3]], &[70, 30], seed).with_callers(0, 1, 25.0)
 }
 

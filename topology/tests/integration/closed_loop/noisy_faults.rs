@@ -4,6 +4,7 @@ use portolan_topology::estimate::ClientKind;
 use portolan_topology::feedback::Mode;
 
 use super::each_seed;
+use super::faults::{SLOW, failed_over};
 use super::run::Run;
 use super::world::{DT, Fault, Method, World};
 use crate::expect;
@@ -84,6 +85,34 @@ fn the_zone_fails_soon_after_a_harmless_shift() {
             is_left(&format!("second {rate} {shared_for}"), &mut run, 15.0)
         });
     }
+}
+
+#[test]
+fn the_zone_fails_while_a_job_fails_everywhere() {
+    for (rate, errors, after) in [(40.0, 0.25, 20.0), (40.0, 1.0, 8.0), (300.0, 0.25, 20.0)] {
+        each_seed(|seed| {
+            let mut run = lagging(World::standard(rate, seed).with_callers(0, 1, 0.0));
+            let job = &mut run.run(20.0).world.callers[1];
+            (job.rate, job.errors) = (rate / 2.0, 0.5);
+            run.run(after).world.zones[0].fault.errors = errors;
+            let from = run.time() + 15.0;
+            // A path is compared for as long as the others have a symptom.
+            expect!(run, run.run(90.0).fraction(from..from + 75.0, |calls| calls.by_zone[0]), <= 0.04);
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn a_failover_region_slows_within_seconds_of_the_first_calls() {
+    each_seed(|seed| {
+        let mut run = lagging(failed_over(seed).with_callers(0, 1, 25.0));
+        run.world.round_trips.iter_mut().for_each(|trips| trips.fill(0.0));
+        run.run(6.0).world.zones[2..4].iter_mut().for_each(|zone| zone.fault = SLOW);
+        run.run(40.0);
+        expect!(run, left_after(&run, 6.0, 4), <= 20.0);
+        Ok(())
+    });
 }
 
 #[test]

@@ -205,7 +205,8 @@ pub struct World {
     /// Whether callers get new shares a step late, and their reports drift.
     pub lagging: bool,
     pub random: Random,
-    round_trips: Vec<Vec<f64>>,
+    /// In seconds, by region. They start as the topology says.
+    pub round_trips: Vec<Vec<f64>>,
 }
 
 impl World {
