@@ -161,7 +161,11 @@ impl History {
     /// Moves all but the last `seconds` into the baseline.
     pub(super) fn learn_before(&mut self, seconds: usize) {
         let older: Vec<_> = self.window.drain(..self.window.len().saturating_sub(seconds)).collect();
-        older.into_iter().for_each(|old| self.baseline.learn(old.calls()));
+        // Slowness may have begun before it showed, or come in bursts.
+        let usual = (self.baseline.tally + older.iter().map(Second::calls).sum()).level(Signal::Latency);
+        let is_usual =
+            |calls: &Counts| calls.of(Signal::Latency).0 < P.latency_ratio * usual * calls.issued + IN_PROGRESS_GAP;
+        older.iter().map(Second::calls).filter(is_usual).for_each(|calls| self.baseline.learn(calls));
     }
 
     pub(super) fn is_empty(&self) -> bool {

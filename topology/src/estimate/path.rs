@@ -42,6 +42,9 @@ pub(super) struct Path {
     /// When it was last avoided.
     #[serde(default, skip_serializing_if = "is_default")]
     released: Option<Duration>,
+    /// When a shift from it, because of slowness, last ended.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) was_slow: Option<Duration>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) suspect: Option<Suspect>,
     /// Set while its destination is limited on the evidence of many services.

@@ -147,7 +147,8 @@ impl Recovery<'_> {
         let gap = match avoided.evidence {
             Evidence::Latency { seconds, .. } if avoided.is_slow() => {
                 let part = if avoided.is_unconfirmed() { 0.75 } else { 1.0 };
-                let bad = (part * seconds).max(3.0 * self.usual_latency.min(seconds / 2.0));
+                let bad =
+                    (part * seconds).max(3.0 * self.usual_latency.min(self.elsewhere.duration()).min(seconds / 2.0));
                 return (Signal::Latency, bad / 3.0, bad);
             }
             Evidence::Errors { ratio, reference } if !avoided.overloaded => (ratio - reference) / (1.0 - reference),
@@ -285,7 +286,7 @@ impl Recovery<'_> {
         let ended = (seconds - reference).min(P.persistence.as_secs_f64()) / 2.0;
         let least = (seconds - reference - ended) * self.rate * avoided.share_before;
         let least = if avoided.is_unconfirmed() || seconds > 2.0 { least } else { 0.0 };
-        avoided.is_slow() && path.strikes == 0 && path.callers.unheld(self.scope.now) >= least.max(1.0)
+        avoided.is_slow() && path.strikes <= 1 && path.callers.unheld(self.scope.now) >= least.max(1.0)
     }
 
     fn is_outdated(&self, path: &Path, avoided: &Avoided) -> bool {

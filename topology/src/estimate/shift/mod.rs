@@ -60,6 +60,8 @@ pub(super) struct Shift {
     pub(super) is_partial: bool,
     /// Whether other paths have had the symptom without getting its calls, which no overload explains.
     pub(super) is_shared: bool,
+    /// Whether slowness has just come and gone before, as with packet loss. Only a longer comparison can tell then.
+    pub(super) recurs: bool,
     open: OpenCalls,
     /// Whether the origins' calls have queued, and those of them that had not carried such a load before.
     pub(super) queued: bool,
@@ -80,7 +82,7 @@ pub(super) struct Sampled {
 }
 
 /// How a shift ends.
-#[derive(Debug, Clone, Copy, PartialEq)]
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(super) enum End {
     /// All calls have left the origins.
     Left,
@@ -115,6 +117,8 @@ impl Shift {
     /// Starts a shift from `origins`, unless there is nothing to compare them with.
     pub(super) fn start(symptom: Symptom, origins: FlatMap<Locality, Duration>, field: &mut Field<'_>) -> Option<Self> {
         let share = |path: &Path| path.covered.as_ref().map_or(path.share, |it| it.share_before.max(path.share));
+        let was_slow = |to: &Locality| field.paths[to].was_slow.is_some_and(|at| field.scope.now < at + P.window);
+        let recurs = symptom.comparison.signal == Signal::Latency && origins.keys().any(was_slow);
         let mut shift = Self {
             symptom,
             began: field.scope.now,
@@ -131,6 +135,7 @@ impl Shift {
             confirmed: false,
             compared: None,
             open: OpenCalls::default(),
+            recurs,
             is_partial: false,
             is_shared: false,
             queued: false,

@@ -75,7 +75,7 @@ impl Shift {
         if self.follow_symptom(here, field) {
             return None;
         }
-        if is_cured {
+        if is_cured && (!self.recurs || !self.overloaded.is_empty() || now >= self.began + 2 * LASTING) {
             return Some(End::Cured);
         }
         if self.signal() == Signal::Latency && !receivers.is_empty() && self.are_streams(measured, field) {
@@ -195,7 +195,7 @@ impl Shift {
         let is_better = compared.is_worse(if is_spared && !has_shrunk { needed } else { P.verdict });
         let is_clear = match signal {
             // Streams that pile up on the receivers make them look less slow, but not fast.
-            Signal::Latency if !self.overloaded.is_empty() && !is_better => false,
+            Signal::Latency if (self.recurs || !self.overloaded.is_empty()) && !is_better => false,
             Signal::Latency => is_spared && !(self.steps > 0 && kept < 0.55 && self.open.are_in_doubt()),
             Signal::Errors => is_better && (self.steps == 0 || self.evidence + compared.strength >= P.verdict),
         };

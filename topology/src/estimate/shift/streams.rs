@@ -57,7 +57,7 @@ impl Shift {
         let arrived = peak.min(self.whole() * field.rate * measured.as_secs_f64() / 2.0).max(0.0);
         let (fall, expected) = (peak - open, (1.0 - kept) * arrived);
         // If the others are gone too, streams or a shared fault have ended.
-        self.open.are_slow = fall >= expected / 2.0 && open >= (kept * peak - 1.0) / 3.0;
+        self.open.are_slow = fall >= expected / 2.0 && (self.recurs || open >= (kept * peak - 1.0) / 3.0);
         // A queue may still have been growing during the trial.
         let is_clear = self.steps > 0 && fall < expected / 2.0 && expected - fall.max(0.0) >= 2.5 * arrived.sqrt();
         is_clear || (!self.open.are_slow && measured >= LASTING && field.scope.now >= began + 2 * LASTING)

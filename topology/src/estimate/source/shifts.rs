@@ -27,7 +27,7 @@ pub(super) struct Relapse {
     /// How many shifts in a row have ended that way, and whether its calls queued.
     count: u32,
     queued: bool,
-    was_harmful: bool,
+    end: End,
     /// Whether moving calls has been seen not to help.
     is_futile: bool,
     /// When the source last had a symptom.
@@ -41,8 +41,9 @@ impl Relapse {
         let is_worse = recent.against(self.symptom.calls.scaled(4.0), signal).is_worse(P.suspicion)
             || (signal, self.symptom.comparison.signal) == (Signal::Errors, Signal::Latency) && self.is_futile;
         path.history.last(1).fails_altogether()
-            || ((self.was_harmful || self.queued) && recent.mostly_fail())
+            || ((self.end == End::Harmful || self.queued) && recent.mostly_fail())
             || is_worse
+            || (signal == Signal::Latency && self.end == End::Cured && self.count == 1)
             || path.change(path.run.since, now).is_some_and(|it| it.comparison.excess() > 0.0)
             || match self.is_futile {
                 false => path.history.has_lasted(&suspect.symptom) || now >= suspect.since + 2 * LASTING,
@@ -146,16 +147,17 @@ impl Paths {
         let is_moved = shift.origins.keys().any(|to| self.paths[to].share < shift.share_before(to) - P.after_tie.0);
         let demand_stays = self.rate >= P.relief * shift.rate * (1.0 - shift.severity());
         let relieved = queued && has_lasted && is_moved && demand_stays && !shift.is_tied() && !shift.is_shared;
+        // After a burst, the next may be one too.
+        let is_lasting = relapses == 0 || shift.has_lasted(now);
+        let is_confirmed =
+            if shift.signal() == Signal::Errors { is_lasting && !shift.is_partial } else { shift.recurs };
         let ties = shift.sampled.iter().map(|(to, sampled)| (to, &sampled.since));
         for (to, since) in shift.origins.iter().chain(ties) {
             let Some(path) = self.paths.get_mut(to).filter(|path| path.avoided.is_none()) else { continue };
             let is_origin = shift.origins.contains_key(to);
             let mut avoided = Avoided::new(shift.evidence(), *since, shift.share_before(to), scope.generation(to));
-            avoided.bad = if (shift.signal() == Signal::Errors && !shift.is_partial) || relieved {
-                shift.symptom.calls
-            } else {
-                Counts::default()
-            };
+            avoided.bad = if is_confirmed || relieved { shift.symptom.calls } else { Counts::default() };
+            path.was_slow = (shift.signal() == Signal::Latency && end != End::Streams).then_some(now);
             if end == End::Streams {
                 path.callers.hold_open_calls();
             }
@@ -187,14 +189,8 @@ impl Paths {
             End::Harmful => true,
         };
         let (symptom, count) = (shift.symptom, relapses + 1);
-        self.relapse = Some(Box::new(Relapse {
-            symptom,
-            count,
-            queued,
-            was_harmful: end == End::Harmful,
-            is_futile: is_futile || count > 3,
-            seen: now,
-        }));
+        self.relapse =
+            Some(Box::new(Relapse { symptom, count, queued, end, is_futile: is_futile || count > 3, seen: now }));
     }
 
     /// Caps the paths whose destinations queue under the calls that limits have moved there.

@@ -74,6 +74,20 @@ fn the_zone_loses_packets() {
     });
 }
 
+/// When a retransmission is lost too, all calls of a connection wait. gRPC then reports none of that in four of five reports.
+#[test]
+fn the_zone_stalls_in_bursts() {
+    each_seed(|seed| {
+        let mut run = lagging(World::standard(100.0, seed));
+        run.run(12.0).run_with(85.0, |run| {
+            run.world.zones[0].fault.delay = if run.world.random.unit() < 0.2 { 0.22 } else { 0.02 };
+        });
+        println!("bursts: left after {} s", left_after(&run, 12.0, 1));
+        expect!(run, run.fraction(42.0..97.0, |calls| calls.by_zone[0]), <= 0.1);
+        Ok(())
+    });
+}
+
 #[test]
 fn the_zone_fails_soon_after_a_harmless_shift() {
     for (rate, shared_for) in [(25.0, 2.0), (25.0, 10.0), (300.0, 2.0), (300.0, 10.0)] {
@@ -111,6 +125,7 @@ fn a_failover_region_slows_within_seconds_of_the_first_calls() {
         run.run(6.0).world.zones[2..4].iter_mut().for_each(|zone| zone.fault = SLOW);
         run.run(40.0);
         expect!(run, left_after(&run, 6.0, 4), <= 20.0);
+        expect!(run, most_since(&run, 42.0, 4), <= 0.2);
         Ok(())
     });
 }
