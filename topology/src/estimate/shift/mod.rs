@@ -10,6 +10,7 @@
 mod roles;
 mod steps;
 mod streams;
+mod symptom;
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -2,14 +2,43 @@
 
 use std::time::Duration;
 
-use super::{Field, Sampled, Shift};
+use super::{Field, LASTING, REMAINDER, Sampled, Shift};
 use crate::estimate::counts::{Comparison, Counts, Signal};
-use crate::estimate::parameters::P;
+use crate::estimate::parameters::{P, REPORTED};
 use crate::estimate::path::{Path, PathMap};
 use crate::estimate::sides::{is_paying, lead, spares_a_caller};
 use crate::names::Locality;
 
 impl Shift {
+    /// Follows the served shares, which may have made or unmade origins.
+    pub(super) fn follow_plan(&mut self, field: &mut Field<'_>) {
+        let now = field.scope.now;
+        self.sampled.retain(|to, _| field.allowed.contains(to));
+        self.origins.retain(|to, _| field.paths.get(to).is_some_and(|path| !path.is_unreachable()));
+        // The planner returns calls that can go nowhere else, and its plan without faults may have changed.
+        let has_changed = |(to, path): &(&Locality, &Path)| {
+            let cap = self.cap(to, field.paths).or(path.cap()).unwrap_or(1.0);
+            let most = if self.origins.contains_key(to) { self.share_before(to) } else { cap };
+            let has_lost = self.origins.contains_key(to) && path.share > 0.0 && path.share < cap - REMAINDER;
+            (path.share > most + REMAINDER || has_lost) && now >= path.run.since + REPORTED && !path.is_unreachable()
+        };
+        let changed = field.paths.iter().map(|(to, path)| (to, &**path)).filter(has_changed);
+        let changed = changed.filter_map(|(to, path)| Some((to.clone(), path.suspect?)));
+        for (to, suspect) in Vec::from_iter(changed) {
+            self.sampled.remove(&to);
+            self.shares_before.insert(to.clone(), field.paths[&to].share);
+            self.origins.insert(to, suspect.since);
+            self.begin_trial(field);
+        }
+        let is_called = |path: &Path| match path.share > 0.0 {
+            // The Rust client leaves a failing locality by itself.
+            true => now < path.run.since + 2 * LASTING || path.rate(now) > 0.01,
+            // The planner moves the calls that it forces on avoided paths whenever a limit changes.
+            false => path.avoided.is_some() && now < path.run.since + 2 * REPORTED,
+        };
+        self.origins.retain(|to, _| is_called(&field.paths[to]));
+    }
+
     /// Whether the receiver `to` has the symptom too. The receivers in one region pool their calls.
     pub(super) fn is_as_bad(&self, to: &Locality, here: Counts, receivers: &[Locality], paths: &PathMap) -> bool {
         let (signal, own) = (self.signal(), paths[to].run.calls);
@@ -26,16 +55,6 @@ impl Shift {
         let Comparison { signal, reference, .. } = self.symptom.comparison;
         let bad = (here + self.symptom.calls.scaled(1.0 / self.symptom.seconds as f64)).level(signal);
         calls.favors(signal, reference, bad)
-    }
-
-    /// Takes the errors on `other` for shared ones, if it has fewer than the origins. Otherwise they would pass for a tie.
-    pub(super) fn follow_shared(&mut self, other: &Path) {
-        let (own, usual) = (other.history.last(usize::MAX), &mut self.symptom.comparison);
-        let is_better = self.symptom.calls.against(own, Signal::Errors).is_worse(P.verdict) && !self.queued;
-        if usual.signal == Signal::Errors && other.cap().is_none() && is_better && own.level(Signal::Errors) < 0.5 {
-            self.is_shared |= own.level(Signal::Errors) > usual.reference + P.error_gap;
-            usual.reference = usual.reference.max(own.level(Signal::Errors));
-        }
     }
 
     /// Caps a receiver that is as bad as the origins.

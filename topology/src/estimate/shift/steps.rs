@@ -3,41 +3,16 @@
 use std::collections::BTreeSet;
 
 use super::{End, Field, LASTING, REMAINDER, Shift};
-use crate::estimate::counts::{Comparison, Counts, Signal};
-use crate::estimate::parameters::{P, REPORTED};
-use crate::estimate::path::Path;
-use crate::estimate::sides::{is_partial, is_paying, newest_spans, sides};
-use crate::flat_map::FlatMap;
+use crate::estimate::counts::{Counts, Signal};
+use crate::estimate::parameters::P;
+use crate::estimate::sides::{is_partial, is_paying, sides};
 use crate::names::Locality;
 
 impl Shift {
     /// Evaluates the calls since the shares last changed.
     pub(in crate::estimate) fn advance(&mut self, field: &mut Field<'_>) -> Option<End> {
         let now = field.scope.now;
-        self.sampled.retain(|to, _| field.allowed.contains(to));
-        self.origins.retain(|to, _| field.paths.get(to).is_some_and(|path| !path.is_unreachable()));
-        // The planner returns calls that can go nowhere else, and its plan without faults may have changed.
-        let has_changed = |(to, path): &(&Locality, &Path)| {
-            let cap = self.cap(to, field.paths).or(path.cap()).unwrap_or(1.0);
-            let most = if self.origins.contains_key(to) { self.share_before(to) } else { cap };
-            let has_lost = self.origins.contains_key(to) && path.share > 0.0 && path.share < cap - REMAINDER;
-            (path.share > most + REMAINDER || has_lost) && now >= path.run.since + REPORTED && !path.is_unreachable()
-        };
-        let changed = field.paths.iter().map(|(to, path)| (to, &**path)).filter(has_changed);
-        let changed = changed.filter_map(|(to, path)| Some((to.clone(), path.suspect?)));
-        for (to, suspect) in Vec::from_iter(changed) {
-            self.sampled.remove(&to);
-            self.shares_before.insert(to.clone(), field.paths[&to].share);
-            self.origins.insert(to, suspect.since);
-            self.begin_trial(field);
-        }
-        let is_called = |path: &Path| match path.share > 0.0 {
-            // The Rust client leaves a failing locality by itself.
-            true => now < path.run.since + 2 * LASTING || path.rate(now) > 0.01,
-            // The planner moves the calls that it forces on avoided paths whenever a limit changes.
-            false => path.avoided.is_some() && now < path.run.since + 2 * REPORTED,
-        };
-        self.origins.retain(|to, _| is_called(&field.paths[to]));
+        self.follow_plan(field);
         if self.origins.is_empty() {
             return Some(End::Void);
         }
@@ -55,16 +30,7 @@ impl Shift {
         let receivers = Vec::from_iter(self.candidates(field).filter(|to| field.paths[*to].share > 0.0).cloned());
         let (here, there) = sides(&origins, &Vec::from_iter(receivers.iter().map(|to| &*field.paths[to])));
         let latest: Counts = origins.iter().map(|path| path.callers.latest(now)).sum();
-        let mut recent = newest_spans(&origins, &[], now).map(|(calls, _)| calls).chain([latest]);
-        // Slow calls come in bursts, so fewer of them are not enough.
-        let Comparison { level, reference, .. } = self.symptom.comparison;
-        let usual = (P.latency_ratio * reference + P.latency_gap).max(level / 5.0);
-        let shows_none = |calls: Counts, strength: f64| {
-            self.symptom.shows_in(calls) <= -strength
-                && (self.signal() == Signal::Errors || calls.level(Signal::Latency) <= usual)
-        };
-        let is_cured = recent.any(|calls| shows_none(calls, P.verdict)) || shows_none(here, P.decision);
-        drop(recent);
+        let is_cured = self.is_cured(here, latest, field);
         // A faint symptom, or a quiet source, may never tell.
         let measured = now.saturating_sub(origins[0].run.since);
         let spared = Counts::at(self.signal(), self.symptom.comparison.reference, there.issued);
@@ -75,7 +41,7 @@ impl Shift {
         if self.follow_symptom(here, field) {
             return None;
         }
-        if is_cured && (!self.recurs || !self.overloaded.is_empty() || now >= self.began + 2 * LASTING) {
+        if is_cured {
             return Some(End::Cured);
         }
         if self.signal() == Signal::Latency && !receivers.is_empty() && self.are_streams(measured, field) {
@@ -120,60 +86,6 @@ impl Shift {
             return None;
         }
         self.compare(here, there, &receivers, field)
-    }
-
-    /// Compares all paths anew if the origins' errors have changed since a tie, which says nothing about that change.
-    fn renew_ties(&mut self, field: &mut Field<'_>) {
-        let has_tied =
-            (self.is_tied() || !self.sampled.is_empty() || self.is_shared) && self.signal() == Signal::Errors;
-        let changes = self
-            .origins
-            .keys()
-            .filter(|_| has_tied)
-            .filter_map(|to| field.paths[to].change(self.began, field.scope.now));
-        // A queue that grows or drains changes the errors too.
-        let Some(mut symptom) = changes.into_iter().find(|it| !self.queued || it.calls.fails_altogether()) else {
-            return;
-        };
-        // New errors come on top of the shared ones.
-        let has_risen = symptom.comparison.excess() > 0.0;
-        symptom.comparison.reference = if has_risen { symptom } else { self.symptom }.comparison.reference;
-        if self.steps > 0 {
-            self.symptom.comparison.reference = symptom.comparison.reference;
-        } else if symptom.comparison.excess() >= 2.0 * P.error_gap {
-            (self.symptom, self.is_partial, self.is_shared) = (symptom, false, self.is_shared || has_risen);
-            (self.sampled, self.began) = (FlatMap::default(), field.scope.now);
-            self.begin_trial(field);
-        }
-    }
-
-    /// The report that raised the suspicion may have covered only the fault's first moments. Returns whether it is now another
-    /// symptom: calls that hang look slow before they count as failed.
-    pub(super) fn follow_symptom(&mut self, here: Counts, field: &mut Field<'_>) -> bool {
-        for to in self.origins.keys() {
-            let (path, scope) = (&field.paths[to], field.scope);
-            let is_queued = scope.are_queued(to, path.callers.latest(scope.now));
-            let is_slow = path.suspect.is_some_and(|it| it.symptom.comparison.signal == Signal::Latency);
-            if (is_queued || is_slow || scope.is_learned(to)) && scope.is_unproven(to) && !self.is_partial {
-                self.overloaded.insert(to.clone());
-            }
-            self.queued |= (is_queued && !self.is_partial) || !self.overloaded.is_empty();
-        }
-        let origins = self.origins(field.paths);
-        let mut symptoms = origins.iter().filter_map(|path| Some(path.suspect?.symptom));
-        let failing = symptoms.find(|it| it.comparison.signal == Signal::Errors && self.signal() == Signal::Latency);
-        let recent: Counts = origins.iter().map(|path| path.history.last(2)).sum();
-        if let Some(failing) = failing {
-            self.symptom = failing;
-        }
-        let signal = self.signal();
-        // At a lower share, streams look like slower calls.
-        for calls in [here, recent].into_iter().filter(|_| self.steps == 0 || signal == Signal::Errors) {
-            if calls.against(self.symptom.calls, signal).strength >= P.decision {
-                (self.symptom.calls, self.symptom.comparison.level) = (calls, calls.level(signal));
-            }
-        }
-        failing.is_some() && self.is_tied()
     }
 
     /// Takes a step if the receivers, with the calls `there`, do better.

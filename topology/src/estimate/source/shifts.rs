@@ -38,6 +38,7 @@ impl Relapse {
     /// Whether it is worth shifting calls again for `suspect`. It must last, and wait if that is futile.
     fn allows(&self, suspect: &Suspect, path: &Path, now: Duration) -> bool {
         let (signal, recent) = (suspect.symptom.comparison.signal, path.history.last(PERSISTENT));
+        // The earlier sample is small, and would never show a difference by itself.
         let is_worse = recent.against(self.symptom.calls.scaled(4.0), signal).is_worse(P.suspicion)
             || (signal, self.symptom.comparison.signal) == (Signal::Errors, Signal::Latency) && self.is_futile;
         path.history.last(1).fails_altogether()
@@ -181,9 +182,9 @@ impl Paths {
             End::Cured if relieved || !shift.sampled.is_empty() => return,
             End::Left | End::Void => return,
             End::Cured | End::Followed => {
-                !shift.queued
-                    && ((relapses > 0 && (shift.steps > 0 || !shift.is_shared))
-                        || (shift.steps > 0 && (end == End::Cured || shift.is_partial)))
+                // A receiver that fails too may have seemed well by chance. A tie costs little, and is tried again.
+                let has_moved_in_vain = shift.steps > 0 && (relapses > 0 || end == End::Cured || shift.is_partial);
+                !shift.queued && (has_moved_in_vain || (relapses > 0 && !shift.is_shared))
             }
             End::Streams => relapses > 0,
             End::Harmful => true,

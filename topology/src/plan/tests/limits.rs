@@ -238,18 +238,20 @@ fn a_limit_cuts_a_drain_short() {
 }
 
 #[test]
-fn raising_a_limit_ends_a_hold_down_and_setting_one_does_not() {
-    let mut run = Run::new(World::new());
-    for ready in [0, 10] {
-        run.world.endpoints(ZONE, ready, 10);
+fn the_test_of_an_avoided_path_ends_a_hold_down_and_a_trial_does_not() {
+    for (before, expected) in [(0.0, 0.3), (0.2, 0.0)] {
+        let mut run = Run::new(World::new());
+        for ready in [0, 10] {
+            run.world.endpoints(ZONE, ready, 10);
+            run.pace();
+        }
+        run.world.cap(ZONE, before);
         run.pace();
+        run.check(&[(ZONE, 0.0)]);
+        run.world.cap(ZONE, 0.3);
+        run.wait(1.0);
+        run.check(&[(ZONE, expected)]);
     }
-    run.world.cap(ZONE, 0.2);
-    run.pace();
-    run.check(&[(ZONE, 0.0)]);
-    run.world.cap(ZONE, 0.3);
-    run.wait(1.0);
-    run.check(&[(ZONE, 0.3)]);
 }
 
 #[test]

@@ -107,6 +107,23 @@ fn story(seed: u64) -> String {
 }
 
 #[test]
+fn no_earlier_finding_prolongs_an_outage() {
+    for (seed, after) in [
+        (768, "a stream that ends on an unreachable path"),
+        (1521, "a receiver that is well only with few calls"),
+        (1585, "an overload of a zone that then fails"),
+        (1700, "a tie at few errors"),
+        (2853, "a tie at many errors"),
+        (40256, "an overload of all receivers"),
+        (40485, "slowness of the only zone that works"),
+        (40971, "a shift that harmed a caller"),
+    ] {
+        let (seconds, ..) = with_mode(seed, Mode::Enforce).0.longest_outage();
+        assert!(seconds <= 10.0, "{seconds} s after {after}; {}", story(seed));
+    }
+}
+
+#[test]
 fn regret() {
     let mut all = for_seeds(Regret::of);
     if let [(seed, _)] = all[..] {
