@@ -57,6 +57,9 @@ pub(super) struct Path {
     /// Its share in the served plan.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) share: f64,
+    /// When that last rose by a tenth.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) gained: Duration,
     /// Its share when its source last had no limits.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) share_without_limits: f64,

@@ -17,7 +17,7 @@ use crate::names::Locality;
 use crate::policy::Failback;
 
 /// A path that failed more than this is tested as if it had failed this much, so that a partial recovery does not pass.
-const WORST_GAP: f64 = 0.3;
+pub(super) const WORST_GAP: f64 = 0.3;
 /// The bounds of the first step's share, which is sized to collect its sample within a third of the window.
 const FIRST_SHARE: (f64, f64) = (0.005, 0.05);
 /// The same for a slow path. A trickle cannot warm a cache.
@@ -128,7 +128,7 @@ pub(super) struct Recovery<'a> {
     pub(super) avoided: usize,
     /// Whether some path carries calls that limits have moved there.
     pub(super) is_rescued: bool,
-    /// Whether another path in use fails most calls.
+    /// Whether another path in use fails most calls, or fails some and has them only because nothing else can take them.
     pub(super) elsewhere_fails: bool,
 }
 
@@ -161,8 +161,12 @@ impl Recovery<'_> {
         let ((signal, good, bad), run) = (self.hypotheses(avoided), path.run.calls);
         let strength = run.favors(signal, good, bad);
         // Whatever ails it, it is the better choice.
-        if self.elsewhere_fails && avoided.overloaded && run.succeeded() > run.failed + P.hint {
-            return self.elsewhere.against(run, Signal::Errors).is_worse(P.decision).then_some(Finding::Healthy);
+        if self.elsewhere_fails
+            && avoided.overloaded
+            && run.succeeded() > run.failed + P.hint
+            && self.elsewhere.against(run, Signal::Errors).is_worse(P.decision)
+        {
+            return Some(Finding::Healthy);
         }
         let has_slowed = avoided.step.is_some_and(|(_, before)| run.against(before, Signal::Latency).is_worse(P.hint));
         let is_unproven = self.scope.is_unproven(self.to) && avoided.floor > 0.0;

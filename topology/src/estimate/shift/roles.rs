@@ -6,6 +6,7 @@ use super::{Field, LASTING, REMAINDER, Sampled, Shift};
 use crate::estimate::counts::{Comparison, Counts, Signal};
 use crate::estimate::parameters::{P, REPORTED};
 use crate::estimate::path::{Path, PathMap};
+use crate::estimate::recovery::WORST_GAP;
 use crate::estimate::sides::{is_paying, lead, spares_a_caller};
 use crate::names::Locality;
 
@@ -135,7 +136,8 @@ impl Shift {
         };
         let strength = own.at_worst().favors(signal, level, worse.max(usual + 0.7 * (left_at - usual)));
         let is_better = here.at_best().against(own.at_worst(), signal).is_worse(P.verdict);
-        let is_healed = left_at == 0.0 || own.favors(signal, usual, left_at) <= -P.decision;
+        let still = if signal == Signal::Errors { left_at.min(usual + WORST_GAP) } else { left_at };
+        let is_healed = left_at == 0.0 || own.favors(signal, usual, still) <= -P.decision;
         let spares = own.level(Signal::Errors) < 0.5 && is_paying(&self.origins(field.paths), &[path]);
         if !self.is_tied() && own.mostly_fail() {
             return Some(false);

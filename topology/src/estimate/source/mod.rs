@@ -184,6 +184,9 @@ impl Paths {
             {
                 path.restart(scope.now);
             }
+            if path.share > 1.1 * before {
+                path.gained = scope.now;
+            }
             if !has_limits {
                 path.share_without_limits = path.share;
             }
@@ -240,9 +243,11 @@ impl Paths {
                 rate: self.rate,
                 avoided: avoided.len(),
                 elsewhere_fails: self.paths.iter().any(|(other, path)| {
+                    let is_refuge = path.is_forced() && path.avoided.as_ref().is_some_and(|it| !it.overloaded);
+                    let most = if is_refuge { scope.service.level(Signal::Errors) + 2.0 * P.error_gap } else { 0.5 };
                     other != to
                         && path.share > P.after_tie.0
-                        && path.callers.latest(scope.now).level(Signal::Errors) > 0.5
+                        && path.callers.latest(scope.now).level(Signal::Errors) > most
                 }),
                 is_rescued: self.paths.values().any(|path| path.displaced() > P.after_tie.0 && !path.is_unreachable()),
             };

@@ -209,7 +209,9 @@ impl Paths {
             let fled = self.shift.as_ref().is_some_and(|it| it.signal() == Signal::Latency && !it.involves(to));
             let queues =
                 || scope.falls_behind(to, path) || (fled && path.has_reported(now) && scope.are_queued(to, calls));
-            if is_free && displaced > P.after_tie.0 && scope.is_beyond_proof(to) && queues() {
+            // A stall looks the same, but needs no new calls, and soon ends.
+            let is_load = now < path.gained + LASTING || path.suspect.is_some_and(|it| now >= it.since + LASTING);
+            if is_free && is_load && displaced > P.after_tie.0 && scope.is_beyond_proof(to) && queues() {
                 let usual = Counts::at(Signal::Latency, scope.service.without_streams(), 1.0);
                 let evidence = calls.against(usual, Signal::Latency).evidence();
                 let mut avoided = Avoided::new(evidence, now, path.share, scope.generation(to));

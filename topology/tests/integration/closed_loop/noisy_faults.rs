@@ -180,6 +180,22 @@ fn stalls_of_the_rescuing_region_do_not_restore_a_failing_one() {
     }
 }
 
+/// The stalls look like an overload, because the region has never carried so many calls.
+#[test]
+fn stalls_of_a_new_failover_region_keep_no_calls_in_a_failing_one() {
+    each_seed(|seed| {
+        let mut run = lagging(failed_over(seed).with_callers(0, 2, 25.0));
+        run.run(10.0).world.links.insert((0, 1), Fault { errors: 0.3, ..Fault::default() });
+        run.run(13.0);
+        for _ in 0..2 {
+            run.run(7.0).world.links.insert((0, 2), Fault { delay: 3.0, ..Fault::default() });
+            run.run(3.0).world.links.remove(&(0, 2));
+        }
+        expect!(run, run.run(37.0).success(48.0..80.0), >= 0.99);
+        Ok(())
+    });
+}
+
 /// Fifty services with 1.5 calls a second each.
 fn quiet_services(seed: u64) -> Vec<Run> {
     (0..50).map(|service| lagging(World::standard(1.5, 50 * seed + service))).collect()
