@@ -111,7 +111,11 @@ impl Shift {
             Signal::Latency => is_spared && !(self.steps > 0 && kept < 0.55 && self.open.are_in_doubt()),
             Signal::Errors => is_better && (self.steps == 0 || self.evidence + compared.strength >= P.verdict),
         };
-        if !is_clear {
+        // A receiver that begins to queue has no room for more.
+        let is_full = |to: &Locality| {
+            field.scope.is_beyond_proof(to) && field.scope.are_queued(to, field.paths[to].callers.latest(now))
+        };
+        if !is_clear || (self.steps > 0 && here.level(Signal::Errors) < 0.5 && receivers.iter().any(is_full)) {
             return None;
         }
         let is_overload = signal == Signal::Errors && self.overloaded.iter().any(|to| field.scope.is_unproven(to));

@@ -20,7 +20,9 @@ impl Shift {
                 && (self.signal() == Signal::Errors || calls.level(Signal::Latency) <= usual)
         };
         let is_burst = self.recurs && self.overloaded.is_empty() && now < self.began + 2 * LASTING;
-        !is_burst && (recent.any(|calls| shows_none(calls, P.verdict)) || shows_none(here, P.decision))
+        // The other counts may lack the caller that has the symptom.
+        let is_absent = self.symptom.shows_in(latest) <= 0.0;
+        is_absent && !is_burst && (recent.any(|calls| shows_none(calls, P.verdict)) || shows_none(here, P.decision))
     }
 
     /// Takes the errors on `other` for shared ones, if it has fewer than the origins. Otherwise they would pass for a tie.
