@@ -207,8 +207,8 @@ impl History {
     }
 
     /// Finds the second since which calls differ most clearly from all before, if they are worse and still are. An `ongoing`
-    /// symptom outlasts a single good second.
-    pub(super) fn symptom(&self, prior: Counts, ongoing: bool) -> Option<Symptom> {
+    /// symptom outlasts a single good second, and so does slowness that `recurs`.
+    pub(super) fn symptom(&self, prior: Counts, ongoing: bool, recurs: bool) -> Option<Symptom> {
         let current = self.last(PERSISTENT);
         if !ongoing && current.failed == 0.0 && current.of(Signal::Latency).0 < IN_PROGRESS_GAP * PERSISTENT as f64 {
             return None;
@@ -227,7 +227,7 @@ impl History {
                 let symptom = Symptom { calls, seconds, comparison: calls.against(*before, signal) };
                 let holds = || match signal {
                     Signal::Errors => symptom.shows_in(current) > if ongoing { -P.decision } else { 0.0 },
-                    Signal::Latency => self.is_slow(&symptom, *before, ongoing),
+                    Signal::Latency => self.is_slow(&symptom, *before, ongoing || recurs),
                 };
                 (symptom.comparison.is_worse(P.suspicion) && holds()).then_some(symptom)
             });

@@ -5,6 +5,7 @@
 //! Only while all paths in use are well does an avoided one wait, and get its share back in steps (`recovery`). Queues that
 //! end at a lower share reveal the destination's `capacity`. [`Zones`] pools the evidence of many services.
 
+mod bursts;
 mod callers;
 mod capacity;
 mod counts;

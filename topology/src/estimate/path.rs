@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::STEP;
+use super::bursts::Bursts;
 use super::callers::Callers;
 use super::counts::{Counts, Signal};
 use super::history::{History, PERSISTENT, Symptom};
@@ -42,9 +43,8 @@ pub(super) struct Path {
     /// When it was last avoided.
     #[serde(default, skip_serializing_if = "is_default")]
     released: Option<Duration>,
-    /// When a shift from it, because of slowness, last ended.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub(super) was_slow: Option<Duration>,
+    pub(super) bursts: Bursts,
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) suspect: Option<Suspect>,
     /// Set while its destination is limited on the evidence of many services.
@@ -85,6 +85,13 @@ pub(super) struct Suspect {
     pub(super) since: Duration,
     /// Its share at that time.
     pub(super) share: f64,
+}
+
+impl Suspect {
+    /// Whether it has more errors, rather than being slower.
+    pub(super) fn fails(&self) -> bool {
+        self.symptom.comparison.signal == Signal::Errors
+    }
 }
 
 /// The reports that began after the shares last changed.
@@ -172,7 +179,10 @@ impl Path {
     /// `shift` is the signal that its source's shift compares.
     pub(super) fn absorb(&mut self, usual_latency: Option<f64>, shift: Option<Signal>, now: Duration) -> bool {
         self.history.age(shift.is_none() && !self.is_troubled(), now);
-        let unusual = shift == Some(Signal::Latency) || self.is_troubled();
+        // New streams still open while calls only fail, and would later pass for slow calls.
+        let only_fails =
+            self.avoided.is_none() && self.suspect.is_some_and(|it| it.fails()) && !self.is_backing_up(Counts::default);
+        let unusual = shift == Some(Signal::Latency) || (self.is_troubled() && !only_fails);
         self.callers.expire(now);
         if self.pending.is_empty() {
             return false;
@@ -204,14 +214,18 @@ impl Path {
 
     /// Compares the recent calls with the baseline.
     pub(super) fn examine(&mut self, prior: Counts, now: Duration) {
-        self.suspect.take_if(|suspect| self.history.forget_if_ended(&suspect.symptom));
+        self.bursts = self.bursts.after(self.callers.latest(now), || self.usual(prior), now);
+        let recurs = self.bursts.recur(now);
+        self.suspect.take_if(|it| (it.fails() || !recurs) && self.history.forget_if_ended(&it.symptom));
         // The newest second lacks the callers that have yet to report, and those may be the ones that succeed.
         let is_mix = |Symptom { comparison, seconds, .. }: &Symptom| {
             let rise = self.callers.latest(now).level(comparison.signal) - comparison.reference;
             *seconds <= PERSISTENT && (!self.has_reported(now) || rise < comparison.excess() / 4.0)
         };
-        let symptom =
-            self.history.symptom(prior, self.suspect.is_some()).filter(|it| self.suspect.is_some() || !is_mix(it));
+        let symptom = self
+            .history
+            .symptom(prior, self.suspect.is_some(), recurs)
+            .filter(|it| self.suspect.is_some() || !is_mix(it));
         if let Some(symptom) = symptom.filter(|_| !self.is_troubled()) {
             self.history.learn_before(symptom.seconds + 1);
             self.reach.reset_backoff();

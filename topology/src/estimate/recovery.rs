@@ -9,7 +9,7 @@ use super::endpoints::Generation;
 use super::history::PERSISTENT;
 use super::model::{Evidence, PathState};
 use super::parameters::{P, REPORTED};
-use super::path::Path;
+use super::path::{Path, Suspect};
 use super::scope::Scope;
 use super::shift::LASTING;
 use super::stored::{Stored, by_kind, is_default};
@@ -175,7 +175,7 @@ impl Recovery<'_> {
         }
         let fails_more =
             |calls: Counts, strength| calls.at_best().against(self.elsewhere, Signal::Errors).is_worse(strength);
-        let failing = path.suspect.map(|it| it.symptom).filter(|it| it.comparison.signal == Signal::Errors);
+        let failing = path.suspect.filter(Suspect::fails).map(|it| it.symptom);
         let first = if avoided.is_unconfirmed() { P.verdict / 2.0 } else { P.verdict - P.hint };
         let needed = if avoided.floor > 0.0 { P.verdict + P.hint } else { first };
         let is_still_bad = strength >= needed && (signal == Signal::Latency || fails_more(run, P.hint));
@@ -193,7 +193,7 @@ impl Recovery<'_> {
     /// Acts on the path's calls. Returns whether they have shown the capacity of its destination.
     pub(super) fn advance(&self, path: &mut Path) -> bool {
         let Some(mut avoided) = path.avoided.clone() else { return false };
-        let failing = path.suspect.map(|it| it.symptom.comparison).filter(|it| it.signal == Signal::Errors);
+        let failing = path.suspect.filter(Suspect::fails).map(|it| it.symptom.comparison);
         if let Some(failing) = failing.filter(|it| avoided.is_outdone_by(it.level, self.scope.answers(self.to))) {
             (avoided.evidence, avoided.bad) = (failing.evidence(), path.history.last(PERSISTENT));
             path.avoided = Some(avoided.clone());
@@ -201,12 +201,15 @@ impl Recovery<'_> {
         let (now, Failback { hold_down, ramp, .. }) = (self.scope.now, self.scope.context.policy.locality.failback);
         // Trying for more room costs nothing if the calls would fail anyway.
         let is_urgent = avoided.overloaded && self.elsewhere_fails;
-        let (wait, dwell) =
-            if is_urgent { (LASTING * (1 + path.strikes.min(1)), 2 * REPORTED) } else { (Duration::MAX, ramp / STEPS) };
+        if is_urgent {
+            avoided.due = avoided.due.min(now + LASTING * (1 + path.strikes.min(1)));
+            path.avoided = Some(avoided.clone());
+        }
+        let dwell = if is_urgent { 2 * REPORTED } else { ramp / STEPS };
         let found = self.examine(path, &avoided).filter(|_| path.has_reported(now));
         let measured = now.saturating_sub(path.run.since);
         let (excess, of_displaced) = self.scope.excess(self.to);
-        let succeeds = path.is_forced() && path.callers.latest(now).succeeded() > P.hint;
+        let succeeds = path.is_forced() && path.has_reported(now) && path.callers.latest(now).succeeded() > P.hint;
         // A hold-down protects calls that have found a working path.
         if path.is_unreachable() && (succeeds || (!self.is_rescued && self.scope.answers(self.to))) {
             return release(path, now);
@@ -245,7 +248,7 @@ impl Recovery<'_> {
                 path.callers.hold_open_calls();
                 return release(path, now);
             }
-            (None, _) if (self.is_due(&avoided) || measured >= wait) && !is_draining => {
+            (None, _) if self.is_due(&avoided) && !is_draining => {
                 avoided.step = Some((self.next_share(&avoided, 0.0), path.run.calls));
                 avoided.generation = self.scope.generation(self.to);
                 path.reach.forget_calls();

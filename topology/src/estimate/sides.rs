@@ -56,7 +56,7 @@ pub(super) fn is_partial(here: &[&Path], symptom: &Symptom) -> bool {
 
 /// The calls `here` and `there` in the last 2, 4, 8, 16 and 32 seconds, as far as their shares have been the same.
 pub(super) fn newest_spans(here: &[&Path], there: &[&Path], now: Duration) -> impl Iterator<Item = (Counts, Counts)> {
-    let settled = here.iter().chain(there).map(|path| path.run.since).max().unwrap_or_default() + super::STEP;
+    let settled = here.iter().chain(there).map(|path| path.run.since).min().unwrap_or_default() + super::STEP;
     (1..=5).map(move |doublings| {
         // The newest reports began a second ago.
         let since = now.saturating_sub(Duration::from_secs(1 + (1 << doublings))).max(settled);

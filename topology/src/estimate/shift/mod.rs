@@ -32,8 +32,8 @@ use crate::names::Locality;
 pub(super) const LASTING: Duration = Duration::from_secs(5);
 /// The origins' calls that are left in one step.
 const REMAINDER: f64 = 0.1;
-/// The calls per second that keep comparing other regions while all calls fail. Fewer would miss their recovery for long.
-const LEAST_SAMPLE: f64 = 0.5;
+/// The calls per second that keep comparing other regions while most calls fail. Fewer would miss their recovery for long.
+const LEAST_SAMPLE: f64 = 1.0;
 
 /// A running shift.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -61,8 +61,6 @@ pub(super) struct Shift {
     pub(super) is_partial: bool,
     /// Whether other paths have had the symptom without getting its calls, which no overload explains.
     pub(super) is_shared: bool,
-    /// Whether slowness has just come and gone before, as with packet loss. Only a longer comparison can tell then.
-    pub(super) recurs: bool,
     open: OpenCalls,
     /// Whether the origins' calls have queued, and those of them that had not carried such a load before.
     pub(super) queued: bool,
@@ -78,8 +76,8 @@ pub(super) struct Sampled {
     share: f64,
     /// Whether it gets a trial, because it is avoided and may now be the better one.
     on_trial: bool,
-    /// It stays a sample until then, because its trial made calls queue or showed nothing.
-    waits_until: Duration,
+    /// When its trial made calls queue or showed nothing. It then stays a sample for a while.
+    tried: Option<Duration>,
 }
 
 /// How a shift ends.
@@ -118,8 +116,6 @@ impl Shift {
     /// Starts a shift from `origins`, unless there is nothing to compare them with.
     pub(super) fn start(symptom: Symptom, origins: FlatMap<Locality, Duration>, field: &mut Field<'_>) -> Option<Self> {
         let share = |path: &Path| path.covered.as_ref().map_or(path.share, |it| it.share_before.max(path.share));
-        let was_slow = |to: &Locality| field.paths[to].was_slow.is_some_and(|at| field.scope.now < at + P.window);
-        let recurs = symptom.comparison.signal == Signal::Latency && origins.keys().any(was_slow);
         let mut shift = Self {
             symptom,
             began: field.scope.now,
@@ -136,7 +132,6 @@ impl Shift {
             confirmed: false,
             compared: None,
             open: OpenCalls::default(),
-            recurs,
             is_partial: false,
             is_shared: false,
             queued: false,
@@ -163,7 +158,7 @@ impl Shift {
         let is_new =
             |to: &&Locality| !self.involves(to) && field.paths[*to].may_be_sampled(to, &self.symptom, field.scope);
         let new = Vec::from_iter(field.allowed.iter().filter(is_new));
-        let sample = Sampled { since: field.scope.now, share: 0.0, on_trial: true, waits_until: Duration::ZERO };
+        let sample = Sampled { since: field.scope.now, share: 0.0, on_trial: true, tried: None };
         new.iter().for_each(|to| _ = self.sampled.insert((*to).clone(), sample));
         !new.is_empty()
     }
@@ -197,6 +192,12 @@ impl Shift {
     /// Whether the receivers did better while the origins still had the symptom.
     pub(super) fn has_helped(&self) -> bool {
         self.steps > 0 && (self.signal() == Signal::Errors || (self.open.are_slow && self.steps > 1))
+    }
+
+    /// Whether it is about slowness that comes and goes. Only a longer comparison can tell then.
+    pub(super) fn recurs(&self, paths: &PathMap, now: Duration) -> bool {
+        let mut bursts = self.origins.keys().filter_map(|to| Some(paths.get(to)?.bursts));
+        self.signal() == Signal::Latency && bursts.any(|it| it.recur(now) && !it.has_lasted(self.began))
     }
 
     /// Whether the symptom is more than a burst.
@@ -234,8 +235,10 @@ impl Shift {
     fn candidates<'a>(&'a self, field: &'a Field<'_>) -> impl Iterator<Item = &'a Locality> + Clone {
         let trips = self.origins.keys().map(|to| field.scope.round_trip(to));
         let slowness = self.symptom.comparison.level + trips.fold(0.0, f64::max);
-        let may_leave = (self.has_lasted(field.scope.now) && !self.is_partial) || self.symptom.calls.fails_altogether();
-        let may_leave = may_leave || self.origins.keys().any(|to| !field.scope.is_in_region(to));
+        let is_serious = self.has_lasted(field.scope.now) || self.symptom.calls.mostly_fail();
+        let may_leave = (is_serious && !self.is_partial)
+            || self.symptom.calls.fails_altogether()
+            || self.origins.keys().any(|to| !field.scope.is_in_region(to));
         field.allowed.iter().filter(move |to| may_leave || field.scope.is_in_region(to)).filter(move |to| {
             let is_near = self.signal() == Signal::Errors || P.latency_ratio * field.scope.round_trip(to) < slowness;
             is_near && !self.involves(to) && field.paths[*to].cap().is_none()
@@ -270,7 +273,8 @@ impl Shift {
         let size = 0.4 * trial_size(whole * field.rate, self.symptom.comparison.excess());
         let on_trial = field.allowed.iter().filter(|to| self.sampled.get(*to).is_some_and(|it| it.on_trial));
         let first = Vec::from_iter(on_trial.take((P.largest_trial / size) as usize));
-        let outside = (LEAST_SAMPLE * self.severity().powi(2) / field.rate).clamp(P.after_tie.1, P.after_tie.0);
+        let least = if self.symptom.calls.mostly_fail() { LEAST_SAMPLE } else { 0.0 };
+        let outside = (least / field.rate).clamp(P.after_tie.1, P.after_tie.0);
         let inside = self.sampled.keys().filter(|to| scope.is_in_region(to)).count() as f64;
         let small = [outside / (self.sampled.len() as f64 - inside), P.after_tie.0 / inside];
         for (to, sampled) in self.sampled.iter_mut() {

@@ -1,7 +1,5 @@
 //! Changes the roles in a shift: caps a receiver that is as bad as the origins, and frees a capped path that does better.
 
-use std::time::Duration;
-
 use super::{Field, LASTING, REMAINDER, Sampled, Shift};
 use crate::estimate::counts::{Comparison, Counts, Signal};
 use crate::estimate::parameters::{P, REPORTED};
@@ -37,13 +35,20 @@ impl Shift {
             // The planner moves the calls that it forces on avoided paths whenever a limit changes.
             false => path.avoided.is_some() && now < path.run.since + 2 * REPORTED,
         };
-        self.origins.retain(|to, _| is_called(&field.paths[to]));
+        let has_left = self.has_left(field.paths);
+        self.origins.retain(|to, _| has_left || is_called(&field.paths[to]));
+    }
+
+    /// Whether paths whose limits have risen take all the calls of origins that fail most of them.
+    pub(super) fn has_left(&self, paths: &PathMap) -> bool {
+        self.kept(paths) == 0.0 && self.symptom.calls.mostly_fail()
     }
 
     /// Whether the receiver `to` has the symptom too. The receivers in one region pool their calls.
     pub(super) fn is_as_bad(&self, to: &Locality, here: Counts, receivers: &[Locality], paths: &PathMap) -> bool {
         let (signal, own) = (self.signal(), paths[to].run.calls);
         let is_bad = |calls: Counts| {
+            let (here, calls) = (here.at_best(), calls.at_worst());
             self.resembles(here, calls) >= P.decision && !here.against(calls, signal).is_worse(P.hint / 2.0)
         };
         let region = receivers.iter().filter(|other| other.region == to.region).map(|other| paths[other].run.calls);
@@ -64,8 +69,8 @@ impl Shift {
         if self.share_before(to) > 0.0 {
             self.origins.insert(to.clone(), since);
         } else {
-            let waits_until = if waits { field.scope.now + P.window } else { Duration::ZERO };
-            self.sampled.insert(to.clone(), Sampled { since, share: 0.0, on_trial: false, waits_until });
+            let tried = waits.then_some(field.scope.now);
+            self.sampled.insert(to.clone(), Sampled { since, share: 0.0, on_trial: false, tried });
         }
     }
 
@@ -77,9 +82,15 @@ impl Shift {
             lead(&others, &field.paths[to], signal, now)
         };
         let origins = self.origins.keys().filter(|to| field.paths[*to].cap().is_none() && lead(to) >= 2.0 * P.decision);
-        let samples =
-            self.sampled.iter().filter(|(to, it)| !it.on_trial && now >= it.waits_until && lead(to) >= P.decision);
-        let is_worth = |to: &&Locality| self.is_tied() || field.paths[*to].history.last(8).level(Signal::Errors) < 0.5;
+        let wait = if here.mostly_fail() { LASTING } else { P.window };
+        let samples = self.sampled.iter().filter(|(_, it)| !it.on_trial && it.tried.is_none_or(|at| now >= at + wait));
+        let samples = samples.filter(|(to, _)| lead(to) >= P.decision);
+        // A path that is only less bad would take the calls of a farther receiver that may be well.
+        let most = self.symptom.comparison.reference + self.severity() / 3.0;
+        let is_worth = |to: &&Locality| {
+            let errors = field.paths[*to].history.last(8).at_worst().level(Signal::Errors);
+            self.is_tied() || errors < if signal == Signal::Errors { most } else { 0.5 }
+        };
         let better = Vec::from_iter(origins.chain(samples.map(|(to, _)| to)).filter(is_worth).cloned());
         let on_trial = self.sampled.iter().filter(|(_, it)| it.on_trial);
         let decided =

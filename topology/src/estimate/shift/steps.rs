@@ -16,6 +16,9 @@ impl Shift {
         if self.origins.is_empty() {
             return Some(End::Void);
         }
+        if self.has_left(field.paths) {
+            return Some(End::Left);
+        }
         self.renew_ties(field);
         if self.is_tied() == self.candidates(field).next().is_some() {
             self.begin_trial(field);
@@ -30,14 +33,17 @@ impl Shift {
         let receivers = Vec::from_iter(self.candidates(field).filter(|to| field.paths[*to].share > 0.0).cloned());
         let (here, there) = sides(&origins, &Vec::from_iter(receivers.iter().map(|to| &*field.paths[to])));
         let latest: Counts = origins.iter().map(|path| path.callers.latest(now)).sum();
-        let is_cured = self.is_cured(here, latest, field);
+        // An overload that has only moved to the receivers is not cured.
+        let received: Counts = receivers.iter().map(|to| field.paths[to].callers.latest(now)).sum();
+        let has_moved = self.queued && self.symptom.shows_in(received) >= P.decision;
+        let is_cured = !has_moved && self.is_cured(here, latest, field);
         // A faint symptom, or a quiet source, may never tell.
         let measured = now.saturating_sub(origins[0].run.since);
         let spared = Counts::at(self.signal(), self.symptom.comparison.reference, there.issued);
         let would_show = self.resembles(here, spared) <= -2.0 * P.decision;
-        let is_tie = would_show && !here.against(there, self.signal()).is_worse(P.hint / 2.0);
-        let is_overdue =
-            measured >= if there.issued < P.suspicion { P.patience } else { LASTING * if is_tie { 2 } else { 3 } };
+        let is_tie = (would_show || self.steps > 0) && !here.against(there, self.signal()).is_worse(P.hint / 2.0);
+        let periods = 3 - u32::from(is_tie) - u32::from(self.steps > 0 && self.signal() == Signal::Errors);
+        let is_overdue = measured >= if there.issued < P.suspicion { P.patience } else { LASTING * periods };
         if self.follow_symptom(here, field) {
             return None;
         }
@@ -67,7 +73,9 @@ impl Shift {
         let is_lost = |to: &Locality| has_hope && field.paths[to].run.calls.mostly_fail();
         let is_as_bad =
             |to: &Locality| is_strained(to) || is_lost(to) || self.is_as_bad(to, here, &receivers, field.paths);
-        let as_bad = self.candidates(field).filter(|to| is_overdue || (receivers.contains(to) && is_as_bad(to)));
+        // Nothing is known of a candidate without calls, except that the planner gives it none.
+        let tried = self.candidates(field).filter(|to| receivers.contains(to) || (is_overdue && receivers.is_empty()));
+        let as_bad = tried.filter(|to| is_overdue || is_as_bad(to));
         let as_bad = Vec::from_iter(as_bad.map(|to| (to.clone(), is_overdue || is_strained(to) || self.steps > 0)));
         let has_spread = self.steps > 0 && !self.is_shared && !receivers.is_empty() && as_bad.len() >= receivers.len();
         if has_spread && !self.origins.keys().chain(&receivers).any(|to| field.scope.falls_behind(to, &field.paths[to]))
@@ -107,7 +115,7 @@ impl Shift {
         let is_better = compared.is_worse(if is_spared && !has_shrunk { needed } else { P.verdict });
         let is_clear = match signal {
             // Streams that pile up on the receivers make them look less slow, but not fast.
-            Signal::Latency if (self.recurs || !self.overloaded.is_empty()) && !is_better => false,
+            Signal::Latency if (self.recurs(field.paths, now) || !self.overloaded.is_empty()) && !is_better => false,
             Signal::Latency => is_spared && !(self.steps > 0 && kept < 0.55 && self.open.are_in_doubt()),
             Signal::Errors => is_better && (self.steps == 0 || self.evidence + compared.strength >= P.verdict),
         };
@@ -131,9 +139,8 @@ impl Shift {
             let excess: f64 = self.origins.keys().map(|to| field.paths[to].share * field.scope.excess(to).0).sum();
             step = excess.max(whole * kept / 4.0).min(whole * kept * (1.0 - REMAINDER));
         }
-        if here.level(Signal::Errors) < 0.5
-            || (is_overload && self.origins.keys().any(|to| field.paths[to].displaced() > 0.0))
-        {
+        let is_crowded = !self.sampled.is_empty() || self.origins.keys().any(|to| field.paths[to].displaced() > 0.0);
+        if here.level(Signal::Errors) < 0.5 || (is_overload && is_crowded) {
             step = step.min(self.room(receivers, field));
         }
         (self.steps, self.evidence) = (self.steps + 1, self.evidence + compared.strength.max(0.0));

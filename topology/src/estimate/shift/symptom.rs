@@ -1,9 +1,9 @@
 //! Keeps a shift's symptom current: how bad it is, how much of it all paths share, and whether it is gone.
 
-use super::{Field, LASTING, Shift};
+use super::{Field, Shift};
 use crate::estimate::counts::{Comparison, Counts, Signal};
 use crate::estimate::parameters::P;
-use crate::estimate::path::Path;
+use crate::estimate::path::{Path, Suspect};
 use crate::estimate::sides::newest_spans;
 use crate::flat_map::FlatMap;
 
@@ -19,9 +19,9 @@ impl Shift {
             self.symptom.shows_in(calls) <= -strength
                 && (self.signal() == Signal::Errors || calls.level(Signal::Latency) <= usual)
         };
-        let is_burst = self.recurs && self.overloaded.is_empty() && now < self.began + 2 * LASTING;
+        let is_burst = self.recurs(field.paths, now) && self.overloaded.is_empty();
         // The other counts may lack the caller that has the symptom.
-        let is_absent = self.symptom.shows_in(latest) <= 0.0;
+        let is_absent = self.symptom.shows_in(latest) <= 0.0 && !latest.mostly_fail();
         is_absent && !is_burst && (recent.any(|calls| shows_none(calls, P.verdict)) || shows_none(here, P.decision))
     }
 
@@ -45,9 +45,10 @@ impl Shift {
             .filter(|_| has_tied)
             .filter_map(|to| field.paths[to].change(self.began, field.scope.now));
         // A queue that grows or drains changes the errors too.
-        let Some(mut symptom) = changes.into_iter().find(|it| !self.queued || it.calls.fails_altogether()) else {
-            return;
+        let is_new = |calls: Counts| {
+            !self.queued || calls.fails_altogether() || (self.overloaded.is_empty() && calls.mostly_fail())
         };
+        let Some(mut symptom) = changes.into_iter().find(|it| is_new(it.calls)) else { return };
         // New errors come on top of the shared ones.
         let has_risen = symptom.comparison.excess() > 0.0;
         symptom.comparison.reference = if has_risen { symptom } else { self.symptom }.comparison.reference;
@@ -66,15 +67,19 @@ impl Shift {
         for to in self.origins.keys() {
             let (path, scope) = (&field.paths[to], field.scope);
             let is_queued = scope.are_queued(to, path.callers.latest(scope.now));
-            let is_slow = path.suspect.is_some_and(|it| it.symptom.comparison.signal == Signal::Latency);
+            let is_slow = path.suspect.is_some_and(|it| !it.fails());
             if (is_queued || is_slow || scope.is_learned(to)) && scope.is_unproven(to) && !self.is_partial {
                 self.overloaded.insert(to.clone());
             }
             self.queued |= (is_queued && !self.is_partial) || !self.overloaded.is_empty();
         }
         let origins = self.origins(field.paths);
-        let mut symptoms = origins.iter().filter_map(|path| Some(path.suspect?.symptom));
-        let failing = symptoms.find(|it| it.comparison.signal == Signal::Errors && self.signal() == Signal::Latency);
+        // The longest bursts of slowness outlast the deadline.
+        let recurs = self.recurs(field.paths, field.scope.now);
+        let failing = origins.iter().filter(|_| self.signal() == Signal::Latency).find_map(|path| {
+            let symptom = path.suspect.filter(Suspect::fails)?.symptom;
+            (!recurs || symptom.calls.mostly_fail() || path.history.has_lasted(&symptom)).then_some(symptom)
+        });
         let recent: Counts = origins.iter().map(|path| path.history.last(2)).sum();
         if let Some(failing) = failing {
             self.symptom = failing;
@@ -85,6 +90,12 @@ impl Shift {
             if calls.against(self.symptom.calls, signal).strength >= P.decision {
                 (self.symptom.calls, self.symptom.comparison.level) = (calls, calls.level(signal));
             }
+        }
+        // Errors that have only fallen must not pass for a cure, or for spared callers.
+        let remain = here.level(signal) >= self.symptom.comparison.reference + 5.0 * P.error_gap;
+        let have_fallen = self.symptom.calls.against(here, signal).is_worse(P.suspicion);
+        if signal == Signal::Errors && self.steps == 0 && have_fallen && remain {
+            (self.symptom.calls, self.symptom.comparison.level) = (here, here.level(signal));
         }
         failing.is_some() && self.is_tied()
     }

@@ -233,7 +233,7 @@ impl Paths {
             let free: f64 = others().filter(|(_, path)| path.avoided.is_none()).map(|(_, path)| path.share).sum();
             let all: f64 = others().map(|(_, path)| path.share).sum();
             let others = || others().filter(|(_, path)| path.avoided.is_none() || 2.0 * free < all);
-            let usually: Counts = others().map(|(_, path)| path.usual(Counts::default())).sum();
+            let usually: Counts = others().map(|(other, path)| path.usual(scope.prior(other))).sum();
             let recovery = Recovery {
                 to,
                 scope,

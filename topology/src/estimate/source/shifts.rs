@@ -36,15 +36,16 @@ pub(super) struct Relapse {
 
 impl Relapse {
     /// Whether it is worth shifting calls again for `suspect`. It must last, and wait if that is futile.
-    fn allows(&self, suspect: &Suspect, path: &Path, now: Duration) -> bool {
-        let (signal, recent) = (suspect.symptom.comparison.signal, path.history.last(PERSISTENT));
+    fn allows(&self, suspect: &Suspect, to: &Locality, path: &Path, scope: &Scope<'_>) -> bool {
+        let (signal, recent, now) = (suspect.symptom.comparison.signal, path.history.last(PERSISTENT), scope.now);
         // The earlier sample is small, and would never show a difference by itself.
         let is_worse = recent.against(self.symptom.calls.scaled(4.0), signal).is_worse(P.suspicion)
             || (signal, self.symptom.comparison.signal) == (Signal::Errors, Signal::Latency) && self.is_futile;
         path.history.last(1).fails_altogether()
-            || ((self.end == End::Harmful || self.queued) && recent.mostly_fail())
+            || (recent.mostly_fail() && (self.end == End::Harmful || self.queued || scope.are_queued(to, recent)))
             || is_worse
             || (signal == Signal::Latency && self.end == End::Cured && self.count == 1)
+            || (signal == Signal::Latency && path.bursts.recur(now) && !self.is_futile)
             || path.change(path.run.since, now).is_some_and(|it| it.comparison.excess() > 0.0)
             || match self.is_futile {
                 false => path.history.has_lasted(&suspect.symptom) || now >= suspect.since + 2 * LASTING,
@@ -97,11 +98,14 @@ impl Paths {
         let suspects = self.paths.iter().filter(|(_, path)| is_used(path));
         let suspects = Vec::from_iter(suspects.filter_map(|(to, path)| Some((to, &**path, path.suspect?))));
         self.relapse.take_if(|relapse| now > relapse.seen + 2 * LASTING);
-        if let Some(relapse) = self.relapse.as_mut().filter(|_| !suspects.is_empty()) {
-            // What follows the calls returns with the first reports.
-            let is_prompt =
-                now <= relapse.seen + P.persistence + REPORTED || relapse.symptom.comparison.signal == Signal::Latency;
-            (relapse.seen, relapse.is_futile) = (now, relapse.is_futile && is_prompt);
+        let longest = suspects.iter().map(|(.., suspect)| suspect.symptom.seconds as u64).max();
+        if let Some((relapse, lasted)) = self.relapse.as_mut().zip(longest.map(Duration::from_secs)) {
+            // What follows the calls returns with the first reports, although a quiet source takes longer to see that.
+            if now > relapse.seen + 2 * REPORTED + lasted.max(REPORTED + REPORTED / 2) {
+                relapse.is_futile &= relapse.symptom.comparison.signal == Signal::Latency;
+                relapse.count = if relapse.queued { 0 } else { relapse.count };
+            }
+            relapse.seen = now;
         }
         let is_due = |(to, path, suspect): &&(&Locality, &Path, Suspect)| {
             let ejects = scope.context.policy.outlier_detection.is_some() || path.callers.all_eject();
@@ -109,10 +113,10 @@ impl Paths {
             let direct = scope.planned(to).filter(|planned| planned.route == Route::Direct && ejects);
             (now >= suspect.since + EJECTION || !direct.is_some_and(|it| suspect.symptom.fits_one_endpoint(it.ready)))
                 && suspect.symptom.shows_in(path.callers.latest(now)) > -P.hint
-                && self.relapse.as_ref().is_none_or(|relapse| relapse.allows(suspect, path, now))
+                && self.relapse.as_ref().is_none_or(|relapse| relapse.allows(suspect, to, path, scope))
         };
-        let rank = |(_, path, Suspect { symptom, .. }): &&(&Locality, &Path, Suspect)| {
-            (symptom.comparison.signal == Signal::Errors, symptom.comparison.excess() * path.share)
+        let rank = |(_, path, suspect): &&(&Locality, &Path, Suspect)| {
+            (suspect.fails(), suspect.symptom.comparison.excess() * path.share)
         };
         let worst = suspects.iter().filter(is_due).reduce(|a, b| if rank(&a) < rank(&b) { b } else { a });
         let worst = worst.map(|(_, path, suspect)| {
@@ -145,21 +149,27 @@ impl Paths {
         // Trouble may end by itself, or with the demand. An overload lasts until calls leave, and returns with them.
         let has_helped = shift.has_helped() || (shift.steps > 0 && shift.origins.keys().any(|to| scope.is_learned(to)));
         let has_lasted = relapses + u32::from(has_helped) + u32::from(!shift.overloaded.is_empty()) >= 2;
-        let is_moved = shift.origins.keys().any(|to| self.paths[to].share < shift.share_before(to) - P.after_tie.0);
+        // A trial that has long been in place explains no cure.
+        let is_moved = shift.origins.keys().any(|to| {
+            let Path { share, run, .. } = &*self.paths[to];
+            *share < shift.share_before(to) - P.after_tie.0 && (shift.steps > 0 || now <= run.since + 2 * LASTING)
+        });
         let demand_stays = self.rate >= P.relief * shift.rate * (1.0 - shift.severity());
         let relieved = queued && has_lasted && is_moved && demand_stays && !shift.is_tied() && !shift.is_shared;
         // After a burst, the next may be one too.
         let is_lasting = relapses == 0 || shift.has_lasted(now);
-        let is_confirmed =
-            if shift.signal() == Signal::Errors { is_lasting && !shift.is_partial } else { shift.recurs };
+        let is_confirmed = if shift.signal() == Signal::Errors {
+            is_lasting && !shift.is_partial
+        } else {
+            shift.recurs(&self.paths, now)
+        };
         let ties = shift.sampled.iter().map(|(to, sampled)| (to, &sampled.since));
         for (to, since) in shift.origins.iter().chain(ties) {
             let Some(path) = self.paths.get_mut(to).filter(|path| path.avoided.is_none()) else { continue };
             let is_origin = shift.origins.contains_key(to);
             let mut avoided = Avoided::new(shift.evidence(), *since, shift.share_before(to), scope.generation(to));
             avoided.bad = if is_confirmed || relieved { shift.symptom.calls } else { Counts::default() };
-            path.was_slow = (shift.signal() == Signal::Latency && end != End::Streams).then_some(now);
-            if end == End::Streams {
+            if end == End::Streams || (end == End::Followed && shift.signal() == Signal::Latency) {
                 path.callers.hold_open_calls();
             }
             let learns = relieved && shift.overloaded.contains(to);
@@ -228,10 +238,11 @@ impl Paths {
     }
 
     /// Takes a symptom for normal once it has outlasted the baseline's memory. If moving calls does not help, a young baseline
-    /// yields sooner: its first seconds may have been lucky.
+    /// yields sooner: its first seconds may have been lucky. During a failover, the paths that would show better are missing.
     pub(super) fn adopt_symptoms(&mut self, scope: &Scope<'_>) {
         let is_shared = self.shift.as_ref().is_some_and(|it| it.is_tied() && it.has_lasted(scope.now))
             || self.relapse.as_ref().is_some_and(|it| it.is_futile);
+        let is_shared = is_shared && scope.used().any(|it| scope.is_in_region(&it.locality));
         let age = self.paths.values().map(|path| path.history.baseline_age()).max().unwrap_or_default();
         let is_normal = |suspect: &Suspect| {
             scope.now >= suspect.since + if is_shared { P.memory.min(4 * age) } else { P.memory }

@@ -50,6 +50,17 @@ fn own_zone_drops_packets() {
     own_zone(DROPPED, 5.0);
 }
 
+/// The callers' last reports still have successes when the path is found unreachable.
+#[test]
+fn own_zone_drops_the_packets_of_several_callers() {
+    each_seed(|seed| {
+        let mut run = warm(World::standard(500.0, seed).with_callers(0, 3, 500.0));
+        run.world.zones[0].fault = DROPPED;
+        expect!(run, run.run(2.0).log.last().unwrap().shares[0], == 0.0);
+        Ok(())
+    });
+}
+
 #[test]
 fn own_zone_fails_every_call() {
     own_zone(failing(1.0), 5.0);

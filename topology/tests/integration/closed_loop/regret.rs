@@ -113,10 +113,17 @@ fn no_earlier_finding_prolongs_an_outage() {
         (1521, "a receiver that is well only with few calls"),
         (1585, "an overload of a zone that then fails"),
         (1700, "a tie at few errors"),
+        (1798, "a failover in which one caller always failed"),
+        (2338, "an outage that was all that another region had seen"),
         (2853, "a tie at many errors"),
         (40256, "an overload of all receivers"),
         (40485, "slowness of the only zone that works"),
         (40971, "a shift that harmed a caller"),
+        (40481, "a cure that spared some callers"),
+        (40590, "an overload of each region in turn"),
+        (70341, "a long trial of the next zone"),
+        (70566, "a trial that overloaded the other region"),
+        (70598, "a tie before calls began to hang"),
     ] {
         let (seconds, ..) = with_mode(seed, Mode::Enforce).0.longest_outage();
         assert!(seconds <= 10.0, "{seconds} s after {after}; {}", story(seed));
