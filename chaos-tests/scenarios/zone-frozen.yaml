@@ -1,4 +1,4 @@
-# A zone's backends freeze but accept connections, and a client then makes its first call. Its calls succeed within 15 s.
+# A zone's backends freeze but accept connections, and a client then makes its first call. Its calls succeed within 5 s.
 # A client that starts later is sent elsewhere at once; without path health, it first waits for the frozen zone.
 apiVersion: portolan.dev/v1alpha1
 kind: Scenario
@@ -24,5 +24,5 @@ spec:
     - {name: fault, at: 2s, pause: {scope: $zone, what: [backends]}}
   duration: 55s
   expect:
-    - {name: left, from: 19s, service: checkout.shop, successPercent: {min: 97}}
+    - {name: left, from: 9s, service: checkout.shop, successPercent: {min: 97}}
     - {name: control, from: 34s, service: control.shop, successPercent: {min: 97}}

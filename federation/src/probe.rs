@@ -6,19 +6,22 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use futures::{Stream, StreamExt as _};
 use portolan_topology::names::ClusterName;
 use portolan_topology::topology::Topology;
-use tokio::time::sleep;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::time::{sleep, timeout};
 
 use crate::liveness::Round;
 use crate::net::Net;
 
 /// How long a connection may take.
 pub(crate) const TIMEOUT: Duration = Duration::from_millis(700);
-/// How long [`any_answers`] waits for one endpoint before it also tries the next.
+/// How long [`first_answer`] waits for one endpoint before it also tries the next.
 const STAGGER: Duration = Duration::from_millis(50);
+/// How long a process gets to respond: if it is not known to, and if it is. The second outlasts a pause for garbage collection.
+const RESPONSE: (Duration, Duration) = (Duration::from_millis(300), Duration::from_secs(2));
 /// How many endpoints are tried in a round.
 pub(crate) const SAMPLE: usize = 8;
 
@@ -38,17 +41,6 @@ pub fn may_probe(topology: &Topology, cluster: &ClusterName, address: IpAddr) ->
     }
 }
 
-/// Connects to `addresses`, each `stagger` after the previous one. Yields the results that arrive within [`TIMEOUT`].
-fn attempts(net: &dyn Net, addresses: Vec<String>, stagger: Duration) -> impl Stream<Item = io::Result<()>> {
-    let attempt = |(position, address): (u32, String)| async move {
-        if !stagger.is_zero() {
-            sleep(stagger * position).await;
-        }
-        net.dial(&address).await.map(drop)
-    };
-    (0..).zip(addresses).map(attempt).collect::<FuturesUnordered<_>>().take_until(sleep(TIMEOUT))
-}
-
 /// Connects to all `addresses` at once, and counts the results.
 pub(crate) async fn round(net: Arc<dyn Net>, addresses: Vec<String>) -> Round {
     let none = Round { silent: addresses.len() as u32, ..Round::default() };
@@ -59,13 +51,44 @@ pub(crate) async fn round(net: Arc<dyn Net>, addresses: Vec<String>) -> Round {
         }
         Err(_) => round,
     };
-    attempts(&*net, addresses, Duration::ZERO).fold(none, |round, result| ready(count(round, result))).await
+    let attempts = FuturesUnordered::from_iter(addresses.iter().map(|address| net.dial(address)));
+    attempts.take_until(sleep(TIMEOUT)).fold(none, |round, result| ready(count(round, result.map(drop)))).await
 }
 
-/// Whether one of `addresses` accepts a connection in time. It stops at the first that does.
+/// How an endpoint answered a probe.
 #[doc(hidden)]
-pub async fn any_answers(net: Arc<dyn Net>, addresses: Vec<String>) -> bool {
-    attempts(&*net, addresses, STAGGER).any(|result| ready(result.is_ok())).await
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ProbeAnswer {
+    /// It accepted the connection. The kernel does that for a frozen process too.
+    Accepted,
+    /// Its process then sent something, or closed the connection.
+    Responded,
+}
+
+/// The first answer of one of `addresses`. If they `must_respond`, accepting is no answer.
+///
+/// It sends nothing but the end of its stream, to which servers of nearly any protocol respond by closing.
+#[doc(hidden)]
+pub async fn first_answer(net: Arc<dyn Net>, addresses: Vec<String>, must_respond: bool) -> Option<ProbeAnswer> {
+    let net = &*net;
+    let attempt = |(position, address): (u32, String)| async move {
+        let connection = async {
+            sleep(STAGGER * position).await;
+            net.dial(&address).await
+        };
+        let mut stream = timeout(TIMEOUT, connection).await.ok()?.ok()?;
+        let response = async {
+            stream.shutdown().await?;
+            // Unread bytes would make closing a reset.
+            stream.read(&mut [0; 256]).await
+        };
+        match timeout(if must_respond { RESPONSE.1 } else { RESPONSE.0 }, response).await {
+            Ok(_) => Some(ProbeAnswer::Responded),
+            Err(_) => (!must_respond).then_some(ProbeAnswer::Accepted),
+        }
+    };
+    FuturesUnordered::from_iter((0..).zip(addresses).map(attempt)).filter_map(ready).next().await
 }
 
 #[cfg(test)]
@@ -105,6 +128,22 @@ mod tests {
         let addresses = vec![open.local_addr().unwrap().to_string(), closed.to_string()];
         let round = round(Arc::new(TokioNet), addresses).await;
         assert_eq!(round, Round { answered: 1, refused: 1, silent: 0 });
+    }
+
+    #[tokio::test]
+    async fn a_frozen_process_accepts_but_does_not_respond() {
+        let listen = || TokioNet.listen(([127, 0, 0, 1], 0).into());
+        let (frozen, mut running) = (listen().await.unwrap(), listen().await.unwrap());
+        let [frozen_address, running_address] = [&frozen, &running].map(|it| it.local_addr().unwrap().to_string());
+        // Like a TLS or HTTP/1 server, it waits for the client to speak.
+        tokio::spawn(async move {
+            let (mut stream, _) = running.accept().await.unwrap();
+            stream.read_to_end(&mut Vec::new()).await.unwrap();
+        });
+        let probe = |addresses, must_respond| first_answer(Arc::new(TokioNet), addresses, must_respond);
+        assert_eq!(probe(vec![frozen_address.clone()], false).await, Some(ProbeAnswer::Accepted));
+        assert_eq!(probe(vec![frozen_address.clone()], true).await, None);
+        assert_eq!(probe(vec![frozen_address, running_address], true).await, Some(ProbeAnswer::Responded));
     }
 
     #[tokio::test(start_paused = true)]

@@ -10,6 +10,7 @@ use portolan_core::catalog::model::{Endpoints, ServedService};
 use portolan_core::catalog::served::{NameScope, PortRef};
 use portolan_core::catalog::{PlanKey, Subscription};
 use portolan_core::overrides::Mechanism;
+use portolan_federation::ProbeAnswer;
 use portolan_topology::estimate::replay::Recorder;
 use portolan_topology::estimate::{Context, Estimator, Outcome, PathStatus, Probe, Source, Zones};
 use portolan_topology::feedback::{Estimate, Mode, Modes};
@@ -86,8 +87,8 @@ pub(super) struct Port {
     pub(super) evaluated_here: bool,
     modes: Modes,
     served: Plans,
-    /// The newest probe of each destination.
-    probes: FlatMap<Locality, Probe>,
+    /// The newest probe of each destination, and whether its processes have ever responded to one.
+    probes: FlatMap<Locality, (Probe, bool)>,
     /// Set once every destination has been probed, until they change.
     all_probed: bool,
     /// `None` while the estimator has nothing to evaluate: no client reports, and nothing was learned.
@@ -288,7 +289,7 @@ impl Port {
         let activity = self.activity.get_or_insert_default();
         activity.prepare(&self.served, &self.state.estimator);
         let probe = |locality: &Locality| {
-            let newest = self.probes.get(locality)?;
+            let (newest, _) = self.probes.get(locality)?;
             Some(Probe::new(newest.started, newest.answered, self.state.answering.contains(&locality.cluster)))
         };
         for (locality, destination) in &mut activity.destinations {
@@ -355,7 +356,7 @@ impl Port {
         let all = self.served.values().map(|served| &*served.endpoints).filter(|_| self.is_probed());
         let distinct = all.filter(move |it| last.replace(*it).is_none_or(|last| !std::ptr::eq(last, *it)));
         let usable = distinct.flatten().filter(|(_, endpoints)| ready(endpoints).next().is_some());
-        usable.map(|(locality, _)| (locality, self.probes.get(locality).copied()))
+        usable.map(|(locality, _)| (locality, self.probes.get(locality).map(|(probe, _)| *probe)))
     }
 
     /// Whether some destination has never been probed.
@@ -373,19 +374,25 @@ impl Port {
         listed.into_iter().flat_map(|endpoints| ready(endpoints)).map(|endpoint| endpoint.address).collect()
     }
 
+    /// Whether processes of this port are known to respond to probes in the cluster of `destination`. One that does not is frozen.
+    pub(super) fn must_respond(&self, destination: &Locality) -> bool {
+        self.probes.iter().any(|(locality, (_, responded))| *responded && locality.cluster == destination.cluster)
+    }
+
     /// Records the result of a probe.
-    pub(super) fn probed(&mut self, locality: &Locality, started: Duration, answered: bool) -> Probed {
-        let answered_before = self.state.answering.contains(&locality.cluster);
+    pub(super) fn probed(&mut self, locality: &Locality, started: Duration, answer: Option<ProbeAnswer>) -> Probed {
+        let (answered, answered_before) = (answer.is_some(), self.state.answering.contains(&locality.cluster));
         if endpoints(&self.served, locality).is_none() {
             return Probed::NoNews;
         }
         let probe = Probe::new(started, answered, answered_before);
-        let before = self.probes.insert(locality.clone(), probe);
+        let responded = answer == Some(ProbeAnswer::Responded) || self.probes.get(locality).is_some_and(|it| it.1);
+        let before = self.probes.insert(locality.clone(), (probe, responded));
         self.activity.iter_mut().for_each(|activity| activity.refusal.probed(probe));
         self.next_step = started;
         if answered && self.state.answering.insert(locality.cluster.clone()) {
             Probed::FirstAnswer
-        } else if !answered && before.is_some_and(|probe| probe.answered) {
+        } else if !answered && before.is_some_and(|(probe, _)| probe.answered) {
             Probed::StoppedAnswering
         } else {
             Probed::NoNews

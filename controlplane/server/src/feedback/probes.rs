@@ -13,7 +13,7 @@ use futures::future::{BoxFuture, Shared};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use portolan_federation::net::Net;
-use portolan_federation::{any_answers, may_probe};
+use portolan_federation::{ProbeAnswer, first_answer, may_probe};
 use portolan_topology::names::{ClusterName, Locality};
 use portolan_topology::topology::Topology;
 use tokio::sync::watch;
@@ -34,13 +34,14 @@ const MAX_ROUTINE: usize = 32;
 const FIRST_PER_STEP: usize = 100;
 
 type Target = (PortKey, Locality);
+type SharedAnswer = Shared<BoxFuture<'static, Option<ProbeAnswer>>>;
 
 /// A finished probe.
 pub(super) struct Finished {
     pub(super) key: PortKey,
     pub(super) destination: Locality,
     pub(super) started: Duration,
-    pub(super) answered: bool,
+    pub(super) answer: Option<ProbeAnswer>,
 }
 
 /// The probes that are waiting or running.
@@ -53,8 +54,8 @@ pub(super) struct Probes {
     /// The ports with destinations that they have never probed, and how many probes may still connect for them in this step.
     first: BTreeSet<PortKey>,
     first_allowed: usize,
-    /// The start and result of the recent probes, by all the addresses that they chose from.
-    recent: HashMap<Vec<SocketAddr>, (Duration, Shared<BoxFuture<'static, bool>>)>,
+    /// The start and result of the recent probes, by all the addresses that they chose from and whether those had to respond.
+    recent: HashMap<(Vec<SocketAddr>, bool), (Duration, SharedAnswer)>,
     running: FuturesUnordered<BoxFuture<'static, Finished>>,
     /// The targets that are urgent or running.
     busy: BTreeSet<Target>,
@@ -166,15 +167,17 @@ impl Probes {
             self.busy.remove(&target);
             return;
         }
-        let same = self.recent.get(&addresses).filter(|(_, answers)| is_first || answers.peek().is_none()).cloned();
-        let (started, answers) = same.unwrap_or_else(|| {
+        let must_respond = ports.get(&target.0).is_some_and(|port| port.must_respond(&target.1));
+        let asked = (addresses, must_respond);
+        let same = self.recent.get(&asked).filter(|(_, answer)| is_first || answer.peek().is_none()).cloned();
+        let (started, answer) = same.unwrap_or_else(|| {
             self.first_allowed = self.first_allowed.saturating_sub(usize::from(is_first));
-            let new = (now, any_answers(self.net.clone(), self.sample(&addresses)).boxed().shared());
-            self.recent.insert(addresses, new.clone());
+            let new = (now, first_answer(self.net.clone(), self.sample(&asked.0), must_respond).boxed().shared());
+            self.recent.insert(asked, new.clone());
             new
         });
         let (key, destination) = target;
-        self.running.push(answers.map(move |answered| Finished { key, destination, started, answered }).boxed());
+        self.running.push(answer.map(move |answer| Finished { key, destination, started, answer }).boxed());
     }
 
     /// The next few of `addresses` to try.
@@ -206,6 +209,7 @@ mod tests {
     use portolan_core::fixtures::{place, served, topology};
     use portolan_federation::net::{BoxStream, Listener};
     use portolan_topology::feedback::Modes;
+    use tokio::io::DuplexStream;
     use tokio::time::Instant;
 
     use super::*;
@@ -215,10 +219,16 @@ mod tests {
     struct Fake {
         open: Mutex<Vec<String>>,
         dialed: Mutex<Vec<String>>,
+        /// While it is set, the other ends of the connections stay open in it.
+        frozen: Mutex<Option<Vec<DuplexStream>>>,
     }
 
     fn fake(open: &[&str]) -> Arc<Fake> {
-        Arc::new(Fake { open: Mutex::new(open.iter().map(ToString::to_string).collect()), dialed: Mutex::default() })
+        Arc::new(Fake {
+            open: Mutex::new(open.iter().map(ToString::to_string).collect()),
+            dialed: Mutex::default(),
+            frozen: Mutex::default(),
+        })
     }
 
     #[async_trait]
@@ -226,7 +236,13 @@ mod tests {
         async fn dial(&self, address: &str) -> io::Result<BoxStream> {
             self.dialed.lock().push(address.to_owned());
             let is_open = self.open.lock().iter().any(|open| open == address);
-            if is_open { Ok(Box::new(tokio::io::duplex(1).0)) } else { pending().await }
+            let (stream, other_end) = tokio::io::duplex(1);
+            if let Some(kept) = &mut *self.frozen.lock() {
+                kept.push(other_end);
+            } else {
+                drop(other_end);
+            }
+            if is_open { Ok(Box::new(stream)) } else { pending().await }
         }
 
         async fn listen(&self, _: SocketAddr) -> io::Result<Box<dyn Listener>> {
@@ -285,9 +301,28 @@ mod tests {
             let mut probes = probes_of("use1-a", "127.0.0.1", &net);
             probes.request(&key, &mut port, BTreeSet::new());
             probes.start(&[(key, port)].into(), Duration::ZERO);
-            let answered = probes.next().await.answered;
+            let answered = probes.next().await.answer.is_some();
             assert_eq!((answered, start.elapsed().as_millis(), net.dialed.lock().len()), expected);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_server_that_only_accepts_fails_its_probes_if_it_has_responded_before() {
+        let (net, (key, port)) = (fake(&["10.0.0.1:80"]), port_with(80, &["10.0.0.1:80"]));
+        let (mut probes, mut ports) = (probes_of("use1-a", "127.0.0.1", &net), Ports::from([(key.clone(), port)]));
+        let mut answers = Vec::new();
+        for is_frozen in [true, true, false, true, true, false] {
+            *net.frozen.lock() = is_frozen.then(Vec::new);
+            let port = ports.get_mut(&key).unwrap();
+            let asked = port.probes().map(|(it, _)| it.clone()).collect();
+            probes.request(&key, port, asked);
+            probes.start(&ports, Duration::ZERO);
+            let Finished { destination, started, answer, .. } = probes.next().await;
+            ports.get_mut(&key).unwrap().probed(&destination, started, answer);
+            answers.push(answer.is_some());
+            probes.first.clear();
+        }
+        assert_eq!(answers, [true, true, true, false, false, true]);
     }
 
     #[tokio::test(start_paused = true)]
@@ -327,7 +362,7 @@ mod tests {
             probes.start(&ports, Duration::ZERO);
             let mut answered = 0;
             while !probes.running.is_empty() {
-                answered += usize::from(probes.next().await.answered);
+                answered += usize::from(probes.next().await.answer.is_some());
                 probes.start(&ports, Duration::ZERO);
             }
             (answered, net.dialed.lock().len())
@@ -353,11 +388,14 @@ mod tests {
             probes.schedule(&ports, now);
             probes.start(&ports, now);
             while !probes.running.is_empty() {
-                let Finished { key, destination, started, answered } = probes.next().await;
-                if ports.get_mut(&key).unwrap().probed(&destination, started, answered) == Probed::StoppedAnswering {
+                let Finished { key, destination, started, answer } = probes.next().await;
+                if ports.get_mut(&key).unwrap().probed(&destination, started, answer) == Probed::StoppedAnswering {
                     probes.suspect(&destination, &ports, now);
                 }
-                probed.insert(key.port, answered || ports[&key].probes().any(|(_, it)| it.unwrap().answered_before));
+                probed.insert(
+                    key.port,
+                    answer.is_some() || ports[&key].probes().any(|(_, it)| it.unwrap().answered_before),
+                );
                 probes.start(&ports, now);
             }
             Vec::from_iter(probed)

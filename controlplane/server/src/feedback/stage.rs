@@ -370,12 +370,12 @@ impl Stage {
         self.probes.start(&self.ports, now);
     }
 
-    fn probed(&mut self, Finished { key, destination, started, answered }: Finished, now: Duration) {
-        tracing::debug!(port = %key.name(), %destination, answered, "probed a destination");
+    fn probed(&mut self, Finished { key, destination, started, answer }: Finished, now: Duration) {
+        tracing::debug!(port = %key.name(), %destination, ?answer, "probed a destination");
         if !self.replicas.evaluates() {
             return;
         }
-        match self.ports.get_mut(&key).map(|port| port.probed(&destination, started, answered)) {
+        match self.ports.get_mut(&key).map(|port| port.probed(&destination, started, answer)) {
             Some(Probed::FirstAnswer) => drop(self.dirty.ports.insert(key)),
             Some(Probed::StoppedAnswering) => self.probes.suspect(&destination, &self.ports, now),
             Some(Probed::NoNews) | None => {}
