@@ -156,11 +156,12 @@ impl Kubelet {
 fn added_later(site: &Site, scenario: &Experiment) -> Vec<usize> {
     let mut added = Vec::new();
     for step in &scenario.steps {
-        let Change::ScaleUp { service, from, .. } = &step.action else { continue };
+        let Change::ScaleUp { service, scope, from, .. } = &step.action else { continue };
         let mut zones: BTreeMap<_, Vec<usize>> = BTreeMap::new();
         for (index, backend) in site.backends.iter().enumerate().filter(|(_, it)| it.service == *service) {
             zones.entry(&backend.locality).or_default().push(index);
         }
+        zones.retain(|zone, _| scope.as_ref().is_none_or(|scope| scope.contains(zone)));
         added.extend(zones.into_values().flat_map(|backends| backends.into_iter().skip(usize::from(*from))));
     }
     added

@@ -369,7 +369,7 @@ fn action(
         actions.push(route::check(raw, services, report).map(Change::Route));
     }
     if let Some(raw) = &step.scale_up {
-        actions.push(scale_up(raw, earlier, &ids, services, report));
+        actions.push(scale_up(raw, earlier, &ids, services, roles, report));
     }
     if let Some(delete) = &step.delete {
         at_least_one(&delete.count, report);
@@ -462,6 +462,7 @@ fn scale_up(
     earlier: &[Event],
     ids: &[ServiceId],
     services: &[ServiceSpec],
+    roles: &Roles<'_>,
     report: &mut Report,
 ) -> Option<Change> {
     let id = service(&raw.service, ids, report)?;
@@ -474,7 +475,8 @@ fn scale_up(
     if earlier.iter().any(|step| matches!(&step.action, Change::ScaleUp { service, .. } if *service == id)) {
         report.error(raw.service.span, format!("{id} is already scaled up")).expected("one `scaleUp` for each service");
     }
-    Some(Change::ScaleUp { service: id, from: *raw.from, ready_after: time(&raw.ready_after, report)? })
+    let scope = optional(raw.scope.as_ref(), |text| roles.scope(text, report))?;
+    Some(Change::ScaleUp { service: id, scope, from: *raw.from, ready_after: time(&raw.ready_after, report)? })
 }
 
 /// Wraps a scenario's `spec` in a TrafficPolicy document. The name is derived from the target, so that a later policy

@@ -169,6 +169,7 @@ pub(super) struct Step {
 #[serde(rename_all = "camelCase")]
 pub(super) struct ScaleUp {
     pub(super) service: Spanned<String>,
+    pub(super) scope: Option<Spanned<ScopeText>>,
     pub(super) from: Spanned<u16>,
     pub(super) ready_after: Spanned<String>,
 }

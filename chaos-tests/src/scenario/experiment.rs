@@ -146,9 +146,10 @@ pub(crate) enum Change {
     },
     Demand(Demand),
     Route(Route),
-    /// Adds each zone's backends beyond the first `from` to the manifests, which omit them until this step.
+    /// Adds the backends beyond the first `from` in each zone of `scope` to the manifests, which omit them until this step.
     ScaleUp {
         service: ServiceId,
+        scope: Option<Scope>,
         from: u16,
         ready_after: Duration,
     },
@@ -377,9 +378,10 @@ impl fmt::Display for Change {
                 let clients = clients_in.as_ref().map_or("all zones".to_owned(), describe);
                 write!(f, "set the rate of clients in {clients} to {rate} calls a second")
             }
-            Self::ScaleUp { service, from, ready_after } => {
+            Self::ScaleUp { service, scope, from, ready_after } => {
+                let place = scope.as_ref().map(|scope| format!(" in {}", describe(scope))).unwrap_or_default();
                 let after = spoken(*ready_after);
-                write!(f, "scale {service} up from {from} a zone, ready after {after}")
+                write!(f, "scale {service} up from {from} a zone{place}, ready after {after}")
             }
             Self::Delete { service, scope, count } => {
                 write!(f, "delete {count} backends of {service} per zone in {}", describe(scope))
