@@ -18,3 +18,4 @@ spec:
   duration: 65s
   expect:
     - {name: small-caller, after: fault, kinds: [grpc-go], successPercent: {min: 55}}
+    - {name: all, after: fault, successPercent: {min: 65}}
