@@ -12,7 +12,7 @@ spec:
     - targetRefs: [{kind: Service, name: checkout}]
       loadBalancer: {warmup: {window: 30s}}
   clients:
-    - {service: checkout.shop, within: $zone, rate: 100, kinds: [rust, grpcio]}
+    - {service: checkout.shop, within: $zone, rate: 150, kinds: [rust, grpcio]}
   steps:
     - {name: first, at: 35s, scaleUp: {service: checkout.shop, scope: $zone, from: 0, readyAfter: 0s}}
   duration: 76s
