@@ -66,7 +66,7 @@ expect: [{name: e, maxOverMean: {service: cart.shop, max: 1.2, within: 1s}}]
 steps: [{name: s, at: 1s, scale: {service: cart.shop, to: 1}}]
 expect: [{name: e, failed: {maxInFlightAtKill: true}}]
 ---
-steps: [{name: s, at: 1s, scaleUp: {service: cart.shop, from: 1, readyAfter: 5s}}]
+steps: [{name: s, at: 1s, scaleUp: {service: cart.shop, scope: {region: us-east}, from: 1, readyAfter: 5s}}]
 expect: [{name: e, regionShares: {$lost: 1, us-west: 2}}]
 ---
 expect: [{name: e, clusterShares: {use1-a: 1, use1-b: 2}}]
