@@ -107,6 +107,8 @@ fn a_replica_that_missed_the_undrain_never_serves_or_spreads_the_drain() {
     for (missed, other) in [("a-1", "a"), ("a", "a-1")] {
         let mut fleet = Fleet::settled_with(74, &REPLICAS);
         fleet.request(missed, "POST", DRAINS, US_1);
+        pass(&mut fleet, 3);
+        assert_eq!(listed(&mut fleet, "b"), ["a local/zone-us-1"]);
         fleet.crash(missed);
         fleet.request(other, "DELETE", END_US_1, "");
         // The override's removal must also survive a restart.
@@ -114,6 +116,9 @@ fn a_replica_that_missed_the_undrain_never_serves_or_spreads_the_drain() {
         assert_eq!(restart(&mut fleet, missed), UNDRAINED);
         pass(&mut fleet, 5);
         assert_eq!(homes(&fleet), [UNDRAINED; 2]);
+        assert_eq!(REPLICAS.map(|at| listed(&mut fleet, at)), [[""; 0]; 2]);
+        // Other clusters hear of it once a replica has taken over as publisher.
+        pass(&mut fleet, 10);
         assert_eq!(["a", "a-1", "b"].map(|at| listed(&mut fleet, at)), [[""; 0]; 3]);
     }
 }
