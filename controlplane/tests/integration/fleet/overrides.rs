@@ -106,21 +106,33 @@ fn a_replica_that_was_down_gets_the_drain_and_keeps_it_across_a_restart_by_itsel
 fn a_replica_that_missed_the_undrain_never_serves_or_spreads_the_drain() {
     for (missed, other) in [("a-1", "a"), ("a", "a-1")] {
         let mut fleet = Fleet::settled_with(74, &REPLICAS);
+        // The other clusters are down meanwhile, so they can only hear of the drain from the replica that returns.
+        ["b", "c"].into_iter().for_each(|cluster| fleet.crash(cluster));
         fleet.request(missed, "POST", DRAINS, US_1);
-        pass(&mut fleet, 3);
-        assert_eq!(listed(&mut fleet, "b"), ["a local/zone-us-1"]);
         fleet.crash(missed);
         fleet.request(other, "DELETE", END_US_1, "");
+        ["b", "c"].into_iter().for_each(|cluster| fleet.bounce(cluster));
         // The override's removal must also survive a restart.
         restart(&mut fleet, other);
         assert_eq!(restart(&mut fleet, missed), UNDRAINED);
         pass(&mut fleet, 5);
         assert_eq!(homes(&fleet), [UNDRAINED; 2]);
-        assert_eq!(REPLICAS.map(|at| listed(&mut fleet, at)), [[""; 0]; 2]);
-        // Other clusters hear of it once a replica has taken over as publisher.
-        pass(&mut fleet, 10);
         assert_eq!(["a", "a-1", "b"].map(|at| listed(&mut fleet, at)), [[""; 0]; 3]);
     }
+}
+
+#[test]
+fn another_cluster_stops_listing_an_ended_drain_once_a_new_publisher_takes_over() {
+    let mut fleet = Fleet::settled_with(74, &REPLICAS);
+    fleet.request("a", "POST", DRAINS, US_1);
+    pass(&mut fleet, 3);
+    assert_eq!(listed(&mut fleet, "b"), ["a local/zone-us-1"]);
+    fleet.crash("a");
+    fleet.request("a-1", "DELETE", END_US_1, "");
+    restart(&mut fleet, "a-1");
+    restart(&mut fleet, "a");
+    pass(&mut fleet, 15);
+    assert_eq!(listed(&mut fleet, "b"), [""; 0]);
 }
 
 #[test]
