@@ -47,4 +47,4 @@ pub mod tracked;
 pub use coordinator::simulated::{GossipMessage, SimulatedMember};
 pub use error::StartError;
 pub use federation::{Config, Federation, Options, PeerPort, start, start_with};
-pub use probe::{ProbeAnswer, first_answer, may_probe};
+pub use probe::{ProbeAnswer, any_answers, first_answer, may_probe};

@@ -91,6 +91,12 @@ pub async fn first_answer(net: Arc<dyn Net>, addresses: Vec<String>, must_respon
     FuturesUnordered::from_iter((0..).zip(addresses).map(attempt)).filter_map(ready).next().await
 }
 
+/// Whether one of `addresses` accepts a connection in time. Release 0.1.2 exported this.
+#[doc(hidden)]
+pub async fn any_answers(net: Arc<dyn Net>, addresses: Vec<String>) -> bool {
+    first_answer(net, addresses, false).await.is_some()
+}
+
 #[cfg(test)]
 mod tests {
     use std::net::SocketAddr;
