@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"fmt"
 	"net/url"
 	"time"
 
@@ -14,13 +13,8 @@ import (
 
 // Starts etcd with one member, quick to elect itself and small on disk.
 func startEtcd(o options) (*embed.Etcd, string, error) {
-	l, port, err := listen(0)
-	if err != nil {
-		return nil, "", err
-	}
-	l.Close()
-	client := url.URL{Scheme: "http", Host: fmt.Sprintf("127.0.0.1:%d", port)}
-	peer := url.URL{Scheme: "http", Host: "127.0.0.1:0"}
+	// The kernel picks both ports as etcd binds them. One that is picked beforehand could be given out again meanwhile.
+	free := []url.URL{{Scheme: "http", Host: "127.0.0.1:0"}}
 
 	// Two segments are allocated at once; the default of 64 MB each is for servers that live for years.
 	wal.SegmentSizeBytes = 4 << 20
@@ -30,15 +24,15 @@ func startEtcd(o options) (*embed.Etcd, string, error) {
 	config.UnsafeNoFsync = !o.fsync
 	config.TickMs, config.ElectionMs = 10, 100
 	config.WatchProgressNotifyInterval = 5 * time.Second
-	config.ListenClientUrls, config.AdvertiseClientUrls = []url.URL{client}, []url.URL{client}
-	config.ListenPeerUrls, config.AdvertisePeerUrls = []url.URL{peer}, []url.URL{peer}
+	config.ListenClientUrls, config.AdvertiseClientUrls = free, free
+	config.ListenPeerUrls, config.AdvertisePeerUrls = free, free
 	config.InitialCluster = config.InitialClusterFromName(config.Name)
 	etcd, err := embed.StartEtcd(config)
 	if err != nil {
 		return nil, "", err
 	}
 	<-etcd.Server.ReadyNotify()
-	return etcd, client.String(), nil
+	return etcd, "http://" + etcd.Clients[0].Addr().String(), nil
 }
 
 func compact(ctx context.Context, etcd *embed.Etcd) (int64, error) {
