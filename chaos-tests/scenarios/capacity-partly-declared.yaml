@@ -15,6 +15,9 @@ spec:
       latency: 25ms
       capacity: {callsPerSecond: 40, declaredIn: [$home]}
       zones: [{scope: $zone, backends: 1}, {scope: {region: us-west}, backends: 1}]
+  policies:
+    - targetRefs: [{kind: Namespace, name: shop}]
+      pathHealth: Enforce
   clients:
     - {service: checkout.shop, within: $zone, rate: 126, kinds: [rust, grpc-go]}
     - {service: checkout.shop, within: {zone: us-east-1b}, rate: 42, kinds: [rust, grpc-go]}

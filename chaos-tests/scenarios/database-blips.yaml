@@ -11,6 +11,8 @@ spec:
     - {name: checkout.shop, port: 8080, backendsPerZone: 3, latency: 10ms}
     - {name: control.shop, port: 8080, backendsPerZone: 3, latency: 10ms, within: $home}
   policies:
+    - targetRefs: [{kind: Namespace, name: shop}]
+      pathHealth: Enforce
     - targetRefs: [{kind: Service, name: control}]
       pathHealth: 'Off'
       capacityEstimate: 'Off'

@@ -12,6 +12,8 @@ spec:
     - {name: checkout.shop, port: 8080, backendsPerZone: 3, latency: 10ms, capacity: {callsPerSecond: 50, queue: 30}}
     - {name: control.shop, port: 8080, backendsPerZone: 3, latency: 10ms, within: $home, capacity: {callsPerSecond: 50, queue: 30}}
   policies:
+    - targetRefs: [{kind: Namespace, name: shop}]
+      pathHealth: Enforce
     - targetRefs: [{kind: Service, name: control}]
       pathHealth: 'Off'
       capacityEstimate: 'Off'

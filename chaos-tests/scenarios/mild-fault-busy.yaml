@@ -10,6 +10,9 @@ spec:
     home: {region: first}
   services:
     - {name: checkout.shop, port: 8080, backendsPerZone: 3, latency: 10ms, within: $home, capacity: {callsPerSecond: 17, queue: 500}}
+  policies:
+    - targetRefs: [{kind: Namespace, name: shop}]
+      pathHealth: Enforce
   clients:
     - {service: checkout.shop, within: $home, rate: 35, kinds: [grpcio]}
   steps:

@@ -8,6 +8,9 @@ spec:
     zone: {zone: first}
   services:
     - {name: checkout.shop, port: 8080, backendsPerZone: 3, latency: 10ms}
+  policies:
+    - targetRefs: [{kind: Namespace, name: shop}]
+      pathHealth: Enforce
   clients:
     - {service: checkout.shop, within: $zone, rate: 250, kinds: [rust, grpcio, envoy]}
   steps:

@@ -13,6 +13,9 @@ spec:
       backendsPerZone: 3
       latency: 10ms
       zones: [{scope: $zone, backends: 10}]
+  policies:
+    - targetRefs: [{kind: Namespace, name: shop}]
+      pathHealth: Enforce
   clients:
     - {service: checkout.shop, within: $zone, rate: 300, kinds: [rust, grpcio, envoy]}
   steps:

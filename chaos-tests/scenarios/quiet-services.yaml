@@ -60,6 +60,8 @@ spec:
     - {name: quiet-50.shop, port: 8080, backendsPerZone: 1, latency: 10ms, within: $home}
     - {name: control.shop, port: 8080, backendsPerZone: 1, latency: 10ms, within: $home}
   policies:
+    - targetRefs: [{kind: Namespace, name: shop}]
+      pathHealth: Enforce
     - targetRefs: [{kind: Service, name: control}]
       pathHealth: 'Off'
       capacityEstimate: 'Off'

@@ -10,6 +10,9 @@ spec:
     home: {region: first}
   services:
     - {name: checkout.shop, port: 8080, backendsPerZone: 2, latency: 5ms}
+  policies:
+    - targetRefs: [{kind: Namespace, name: shop}]
+      pathHealth: Enforce
   clients:
     - {service: checkout.shop, within: $zone, rate: 150, kinds: [grpcio]}
     - {service: checkout.shop, within: $zone, rate: 20, kinds: [grpc-go], timeout: 60ms}

@@ -16,6 +16,9 @@ spec:
       capacity: {callsPerSecond: 20}
       within: $home
       zones: [{scope: $zone, backends: 1}]
+  policies:
+    - targetRefs: [{kind: Namespace, name: shop}]
+      pathHealth: Enforce
   clients:
     - {service: checkout.shop, within: $zone, rate: 63, kinds: [rust, grpc-go]}
     - {service: checkout.shop, within: {zone: us-east-1b}, rate: 21, kinds: [rust, grpc-go]}

@@ -150,6 +150,9 @@ pub struct Modes {
     pub unreachable: Mode,
     /// For paths with errors or high latency.
     pub degraded: Mode,
+    /// Whether `degraded` is enforced only where nearly every call fails, and for the calls that were moved from there.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub outages_only: bool,
     /// For capacity estimates.
     pub capacity: Mode,
 }

@@ -31,6 +31,9 @@ pub(crate) fn assert_kept(program: &str, commands: Vec<Command>) {
             let block = block.unwrap_or_else(|| panic!("{:?} lost {flag}", command.path));
             let values = block.split_once("ossible values:").map_or("", |(_, values)| values);
             for property in properties {
+                // Since 0.1.3, the default acts only on outages.
+                let is_narrowed = flag == "--path-health" && property == "[default: Enforce]";
+                let property = if is_narrowed { "[default: Outages]".to_owned() } else { property };
                 let kept =
                     if property.starts_with('[') { block.contains(&property) } else { values.contains(&property) };
                 assert!(kept, "{:?} {flag} lost {property}: {block}", command.path);

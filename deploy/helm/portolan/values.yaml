@@ -109,8 +109,9 @@ source:
 
 # The defaults for this cluster's clients, where no TrafficPolicy sets the field of the same name: Enforce, Observe
 # (report, and shift no traffic) or Off.
-# Whether traffic moves away from localities that are unreachable, failing or slow.
-pathHealth: Enforce
+# Whether traffic moves away from localities that are unreachable, failing or slow. Outages leaves only those that are
+# unreachable or fail nearly every call, and reports the rest.
+pathHealth: Outages
 # Whether traffic spills by estimated capacity where none is configured.
 capacityEstimate: Enforce
 

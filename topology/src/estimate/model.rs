@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::parameters::P;
 use crate::names::Locality;
 use crate::plan::Plan;
 
@@ -172,6 +173,17 @@ pub enum Evidence {
     },
     /// Probes cannot connect, and no call succeeds.
     NoConnection,
+}
+
+impl Evidence {
+    /// Whether nearly every call fails.
+    pub(super) fn is_outage(self) -> bool {
+        match self {
+            Self::Errors { ratio, .. } => ratio >= P.total_failure,
+            Self::Latency { .. } => false,
+            Self::NoConnection => true,
+        }
+    }
 }
 
 /// One path, as `status`, `explain` and the log show it.

@@ -176,6 +176,10 @@ impl Zones {
             PathState::Suspect if waited && vote.worse >= STRENGTH && vote.unusual > 0.0 => {
                 Some(Zone { evidence: against(vote.other), ..then(PathState::Degraded, 0.0, P.window)? })
             }
+            // The calls that raised the suspicion may include some from before the fault.
+            PathState::Suspect if vote.calls.fails_altogether() && !zone.evidence.is_outage() => {
+                Some(Zone { evidence: against(vote.usual), ..zone.clone() })
+            }
             PathState::Degraded if waited => then(PathState::Recovering, FIRST_TEST, 3 * P.persistence),
             PathState::Recovering if vote.unusual >= P.decision => then(PathState::Degraded, 0.0, 2 * P.patience),
             PathState::Recovering if waited && (vote.unusual <= -P.decision || (overdue && vote.unusual <= 0.0)) => {

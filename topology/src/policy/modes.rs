@@ -5,20 +5,29 @@ use super::spec::Effective;
 use crate::feedback::{Mode, Modes};
 
 /// A cluster's modes for the services whose policies set none.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ModeDefaults {
     /// The default of `pathHealth`.
     pub path_health: Mode,
     /// The default of `capacityEstimate`.
     pub capacity_estimate: Mode,
+    /// Whether a `path_health` of `Enforce` is [limited to outages](Modes::outages_only).
+    pub outages_only: bool,
+}
+
+impl Default for ModeDefaults {
+    /// Avoids the paths that are unreachable or fail nearly every call, and observes the rest.
+    fn default() -> Self {
+        Self { outages_only: true, ..Self::new(Mode::Enforce, Mode::Enforce) }
+    }
 }
 
 impl ModeDefaults {
-    /// Creates the defaults from both modes.
+    /// Creates the defaults from both modes, which apply in full.
     #[must_use]
     pub fn new(path_health: Mode, capacity_estimate: Mode) -> Self {
-        Self { path_health, capacity_estimate }
+        Self { path_health, capacity_estimate, outages_only: false }
     }
 }
 
@@ -34,9 +43,11 @@ impl Effective {
             sharded || matches!(self.strategy, Strategy::RingHash | Strategy::Maglev | Strategy::PrefixAffinity);
         let limited =
             |default| if default == Mode::Enforce && (old_cluster || keyed) { Mode::Observe } else { default };
+        let degraded = self.path_health.unwrap_or(limited(defaults.path_health));
         Modes {
             unreachable: self.path_health.unwrap_or(defaults.path_health),
-            degraded: self.path_health.unwrap_or(limited(defaults.path_health)),
+            degraded,
+            outages_only: defaults.outages_only && self.path_health.is_none() && degraded == Mode::Enforce,
             capacity: self.capacity_estimate.unwrap_or(limited(defaults.capacity_estimate)),
         }
     }
@@ -120,6 +131,14 @@ mod tests {
             let explicit = "pathHealth: Enforce, capacityEstimate: Enforce";
             assert_eq!(of(explicit, ModeDefaults::new(Off, Enforce)), [Enforce; 3], "{balancer}");
         }
+    }
+
+    #[test]
+    fn only_an_explicit_enforce_acts_on_more_than_outages() {
+        let of = |spec, defaults| set(&[(SERVICE, spec)]).modes(&checkout(), None, defaults, false, false).outages_only;
+        assert!(of("capacityEstimate: Enforce", ModeDefaults::default()));
+        assert!(!of("pathHealth: Enforce", ModeDefaults::default()));
+        assert!(!of("timeout: 1s", ModeDefaults::new(Enforce, Enforce)));
     }
 
     #[test]

@@ -109,6 +109,9 @@ async fn renders(lab: Lab) -> anyhow::Result<()> {
         [&["template", "portolan", &chart, "--set", "crds.install=false", NO_INJECTION], &values[..]].concat();
     let rendered = lab.helm(nowhere, &without).await?.done()?;
     ensure!(!rendered.contains("kind: CustomResourceDefinition"), "crds.install=false renders CRDs");
+    ensure!(!rendered.contains("--path-health"), "the default sets --path-health");
+    let enforced = lab.helm(nowhere, &[&without[..], &["--set=pathHealth=Enforce"]].concat()).await?.done()?;
+    ensure!(enforced.contains("--path-health=Enforce"), "pathHealth=Enforce is not passed on");
     Ok(())
 }
 

@@ -152,9 +152,9 @@ pub(super) struct Serve {
     /// The cluster's DNS domain, as in checkout.shop.svc.DOMAIN. Names in cluster.local always resolve
     #[arg(long, env = "PORTOLAN_CLUSTER_DOMAIN", value_name = "DOMAIN")]
     cluster_domain: Option<String>,
-    /// Whether this cluster's clients avoid unreachable, failing and slow localities, unless a policy sets pathHealth
+    /// Which faults of Ready pods this cluster's clients avoid, unless a policy sets pathHealth
     #[arg(long, env = "PORTOLAN_PATH_HEALTH", value_name = "MODE", value_enum, ignore_case = true, default_value_t)]
-    path_health: ModeFlag,
+    path_health: PathHealthFlag,
     /// Whether this cluster's clients spill by estimated capacity, unless a policy sets capacityEstimate
     #[arg(
         long,
@@ -255,6 +255,30 @@ impl From<ModeFlag> for Mode {
             ModeFlag::Enforce => Self::Enforce,
             ModeFlag::Observe => Self::Observe,
             ModeFlag::Off => Self::Off,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
+#[value(rename_all = "PascalCase")]
+enum PathHealthFlag {
+    /// Leave localities that are unreachable or fail nearly every call, and report the rest
+    #[default]
+    Outages,
+    /// Also leave those that fail some calls, are slow or are overloaded
+    Enforce,
+    /// Report, and shift nothing
+    Observe,
+    /// Do not measure
+    Off,
+}
+
+impl From<PathHealthFlag> for Mode {
+    fn from(flag: PathHealthFlag) -> Self {
+        match flag {
+            PathHealthFlag::Outages | PathHealthFlag::Enforce => Self::Enforce,
+            PathHealthFlag::Observe => Self::Observe,
+            PathHealthFlag::Off => Self::Off,
         }
     }
 }
@@ -476,6 +500,7 @@ impl Serve {
     fn options(&self) -> Options {
         let mut options = Options::default();
         options.modes = ModeDefaults::new(self.path_health.into(), self.capacity_estimate.into());
+        options.modes.outages_only = self.path_health == PathHealthFlag::Outages;
         options.admin = self.admin.clone();
         options.xds = self.xds.clone();
         options.cluster_domain = self.cluster_domain.clone();
@@ -596,7 +621,8 @@ mod tests {
             };
             Some(serve.options().modes)
         };
-        assert_eq!(modes(&[]), Some(ModeDefaults::new(Mode::Enforce, Mode::Enforce)));
+        assert_eq!(modes(&[]), Some(ModeDefaults::default()));
+        assert_eq!(modes(&["--path-health=Enforce"]), Some(ModeDefaults::new(Mode::Enforce, Mode::Enforce)));
         let given = modes(&["--path-health=Observe", "--capacity-estimate=off"]);
         assert_eq!(given, Some(ModeDefaults::new(Mode::Observe, Mode::Off)));
         assert_eq!(modes(&["--path-health=on"]), None);

@@ -80,6 +80,10 @@ fn chart_values_keep_their_defaults_and_are_in_the_schema() {
         let mut released: Value = serde_saphyr::from_slice(&recorded(release, "chart-values.yaml")).unwrap();
         // Since 0.1.1, an install gets two replicas. `cargo kube` checks that an upgrade keeps the number that runs.
         released["replicas"] = Value::Null;
+        // Since 0.1.3, the default acts only on outages.
+        if let Some(mode) = released.get_mut("pathHealth") {
+            *mode = "Outages".into();
+        }
         check(&released, &serde_saphyr::from_str(&read("values.yaml")).unwrap(), &schema, release);
     }
 }

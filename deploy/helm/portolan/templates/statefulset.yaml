@@ -83,7 +83,7 @@ spec:
             {{- end }}
             {{- /* Helm reads an unquoted Off as false. With --reuse-values from an older chart, the keys are missing. */}}
             {{- range $flag, $mode := dict "path-health" .Values.pathHealth "capacity-estimate" .Values.capacityEstimate }}
-            {{- if has $mode (list "Observe" "Off" false) }}
+            {{- if or (has $mode (list "Observe" "Off" false)) (and (eq $flag "path-health") (has $mode (list "Enforce"))) }}
             - --{{ $flag }}={{ $mode | default "Off" }}
             {{- end }}
             {{- end }}

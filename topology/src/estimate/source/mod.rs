@@ -161,6 +161,13 @@ impl Paths {
         self.shift.is_some() || self.paths.values().any(|path| path.cap().is_some())
     }
 
+    /// Whether it moves calls from a path on which nearly all of them fail.
+    fn has_outage(&self) -> bool {
+        let mut avoided = self.paths.values().filter_map(|path| path.avoided.as_ref());
+        avoided.any(|it| it.evidence.is_outage() && it.share_before > 0.0)
+            || self.shift.as_ref().is_some_and(|shift| shift.symptom.calls.mostly_fail())
+    }
+
     /// Adds its calls to `destination`.
     pub(super) fn add_inflow(&self, destination: &Locality, inflow: &mut Inflow, now: Duration) {
         let Some(path) = self.paths.get(destination) else { return };
@@ -173,6 +180,7 @@ impl Paths {
     /// Takes over the served shares, and drops the limits that readiness or a change of mode makes obsolete.
     fn follow_plan(&mut self, scope: &Scope<'_>) {
         let (Modes { unreachable, degraded, .. }, has_limits) = (scope.context.modes, self.has_limits());
+        let is_enforced = degraded == Mode::Enforce && (!scope.context.modes.outages_only || self.has_outage());
         self.add(scope.used());
         self.paths.retain(|to, path| {
             let planned = scope.planned(to);
@@ -192,7 +200,7 @@ impl Paths {
             }
             let applies = |avoided: &Avoided| match avoided.is_unreachable() {
                 true => unreachable != Mode::Off,
-                false => degraded == Mode::Enforce,
+                false => is_enforced,
             };
             if path.avoided.as_ref().is_some_and(|avoided| !applies(avoided)) {
                 path.release(scope.now);
@@ -200,7 +208,7 @@ impl Paths {
             path.suspect.take_if(|_| degraded == Mode::Off);
             planned.is_some() || self.resumed.is_some_and(|at| scope.now < at + STARTING)
         });
-        self.shift.take_if(|_| degraded != Mode::Enforce);
+        self.shift.take_if(|_| !is_enforced);
     }
 
     fn absorb(&mut self, scope: &Scope<'_>) {

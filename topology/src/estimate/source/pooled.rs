@@ -4,7 +4,7 @@ use super::Paths;
 use crate::estimate::model::PathState;
 use crate::estimate::scope::Scope;
 use crate::estimate::shift::trial_size;
-use crate::estimate::zones::{Covered, GAP, is_contradicted};
+use crate::estimate::zones::{Covered, GAP, Zone, is_contradicted};
 use crate::feedback::Mode;
 use crate::names::Locality;
 
@@ -16,9 +16,13 @@ impl Paths {
         if zones.is_none() && self.paths.values().all(|path| path.covered.is_none()) {
             return;
         }
+        let is_enforced =
+            |order: &Zone| mode == Mode::Enforce && (!scope.context.modes.outages_only || order.evidence.is_outage());
         let has_verdict = |to: &Locality| {
             self.paths[to].covered.is_none()
-                && zones.and_then(|zones| zones.order(to)).is_some_and(|it| it.state == PathState::Degraded)
+                && zones
+                    .and_then(|zones| zones.order(to))
+                    .is_some_and(|it| it.state == PathState::Degraded && is_enforced(it))
         };
         let overruled = self.shift.take_if(|shift| shift.sampled.is_empty() && shift.origins.keys().all(has_verdict));
         let is_free = |to: &&Locality| self.paths.get(*to).is_none_or(|path| path.avoided.is_none());
@@ -27,7 +31,7 @@ impl Paths {
             let share = overruled.as_ref().map_or(path.share, |shift| shift.share_before(to));
             let order = zones.and_then(|zones| zones.order(to)).filter(|order| {
                 // Only a verdict applies to a path without calls, or to one that is only observed.
-                let takes_part = mode == Mode::Enforce && (path.rate(now) > 0.1 || path.covered.is_some());
+                let takes_part = is_enforced(order) && (path.rate(now) > 0.1 || path.covered.is_some());
                 let is_new = path.share > 0.0
                     && !is_contradicted(path, scope.service, now)
                     && self.shift.as_ref().is_none_or(|shift| !shift.involves(to));
@@ -51,7 +55,7 @@ impl Paths {
                 }
                 None => Some(share_before * order.kept),
             };
-            let (state, evidence, cap) = (order.state, order.evidence, cap.filter(|_| mode == Mode::Enforce));
+            let (state, evidence, cap) = (order.state, order.evidence, cap.filter(|_| is_enforced(order)));
             path.covered = Some(Box::new(Covered { state, evidence, since, share_before, cap, order: order.since }));
         }
     }

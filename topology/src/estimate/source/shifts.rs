@@ -69,15 +69,11 @@ impl Paths {
 
     /// Whether nearly every call fails in each locality of the source's region that may take calls.
     pub(super) fn is_region_failing(&self, scope: &Scope<'_>) -> bool {
-        let is_total = |evidence| match evidence {
-            Evidence::Errors { ratio, .. } => ratio >= P.total_failure,
-            evidence => evidence == Evidence::NoConnection,
-        };
         let fails = |to: &Locality| {
             let avoided = self.paths.get(to).and_then(|path| Some(path.avoided.as_ref()?.evidence));
             let shift = || self.shift.as_ref().filter(|shift| shift.involves(to)).map(|shift| shift.evidence());
             let suspect = self.paths.get(to).and_then(|path| Some(path.suspect?.symptom.comparison.evidence()));
-            avoided.or_else(shift).into_iter().chain(suspect).any(is_total)
+            avoided.or_else(shift).into_iter().chain(suspect).any(Evidence::is_outage)
         };
         let region = Vec::from_iter(self.allowed(scope).into_iter().filter(|to| scope.is_in_region(to)));
         !region.is_empty() && region.iter().all(fails)
@@ -111,7 +107,13 @@ impl Paths {
             let ejects = scope.context.policy.outlier_detection.is_some() || path.callers.all_eject();
             // Gateways hide how many endpoints fail.
             let direct = scope.planned(to).filter(|planned| planned.route == Route::Direct && ejects);
-            (now >= suspect.since + EJECTION || !direct.is_some_and(|it| suspect.symptom.fits_one_endpoint(it.ready)))
+            let is_enforced = !scope.context.modes.outages_only
+                || suspect.symptom.calls.fails_altogether()
+                || path.history.last(1).fails_altogether()
+                || (self.has_outage() && path.displaced() > P.after_tie.0);
+            is_enforced
+                && (now >= suspect.since + EJECTION
+                    || !direct.is_some_and(|it| suspect.symptom.fits_one_endpoint(it.ready)))
                 && suspect.symptom.shows_in(path.callers.latest(now)) > -P.hint
                 && self.relapse.as_ref().is_none_or(|relapse| relapse.allows(suspect, to, path, scope))
         };

@@ -12,6 +12,7 @@ mod history;
 mod identities;
 mod noisy_faults;
 mod ordinary_day;
+mod outages;
 mod random;
 mod regret;
 mod replay;

@@ -142,15 +142,24 @@ fn random_service(random: &mut Random, seed: u64) -> (World, f64) {
     (world, rate)
 }
 
-/// Ten minutes of drifting demand, with one disturbance about every two minutes.
 #[test]
 fn an_ordinary_day() {
+    survey(|run| run);
+}
+
+#[test]
+fn a_day_with_the_default() {
+    survey(Run::for_outages);
+}
+
+/// Ten minutes of drifting demand, with one disturbance about every two minutes.
+fn survey(configure: fn(Run) -> Run) {
     let days = for_seeds(|seed| {
         let mut random = Random(!seed);
         let (world, rate) = random_service(&mut random, seed);
         let usual: Vec<f64> = world.callers.iter().map(|caller| caller.rate).collect();
         let (job, tenant) = (usual.len() - 2, usual.len() - 1);
-        let (mut run, mut until, mut demand) = (Run::new(world), 0.0, 0.0_f64);
+        let (mut run, mut until, mut demand) = (configure(Run::new(world)), 0.0, 0.0_f64);
         run.run_with(600.0, |run| {
             let (now, world) = (run.time(), &mut run.world);
             demand = (0.99 * demand + random.between(-0.05, 0.05)).clamp(-0.5, 0.4);

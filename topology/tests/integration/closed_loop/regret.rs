@@ -47,9 +47,13 @@ impl Failures {
 }
 
 fn with_mode(seed: u64, mode: Mode) -> (Failures, Run) {
+    with(seed, |run| run.with_mode(mode))
+}
+
+fn with(seed: u64, configure: impl FnOnce(Run) -> Run) -> (Failures, Run) {
     let (world, history) = History::draw(seed);
-    let (mut run, mut failures) = (Run::new(world).with_mode(mode), Failures::default());
-    run.keep_log = mode != Mode::Off;
+    let (mut run, mut failures) = (configure(Run::new(world)), Failures::default());
+    run.keep_log = run.modes.degraded != Mode::Off;
     for step in 0..history.steps().end {
         history.apply(&mut run.world, step as f64 * DT);
         run.run(DT);
@@ -82,7 +86,11 @@ struct Regret {
 
 impl Regret {
     fn of(seed: u64) -> Self {
-        let ([on, off], chooser) = ([Mode::Enforce, Mode::Off].map(|mode| with_mode(seed, mode).0), with_chooser(seed));
+        Self::with(seed, &with_mode(seed, Mode::Enforce).0)
+    }
+
+    fn with(seed: u64, on: &Failures) -> Self {
+        let (off, chooser) = (with_mode(seed, Mode::Off).0, with_chooser(seed));
         let best = chooser.ratio().min(off.ratio()).min(on.ratio());
         Self { on: on.ratio(), off: off.ratio(), best, outage: on.longest_outage() }
     }
@@ -130,12 +138,8 @@ fn no_earlier_finding_prolongs_an_outage() {
     }
 }
 
-#[test]
-fn regret() {
-    let mut all = for_seeds(Regret::of);
-    if let [(seed, _)] = all[..] {
-        println!("{}", story(seed));
-    }
+/// Prints the figures. Returns the harmed seeds, those with an outage of over 10 s, and the benefit.
+fn figures(mut all: Vec<(u64, Regret)>) -> (Vec<u64>, Vec<(u64, f64)>, f64) {
     let gain = |of: fn(&Regret) -> f64| all.iter().map(|(_, it)| it.off - of(it)).sum::<f64>();
     let benefit = gain(|it| it.on) / gain(|it| it.best).max(f64::MIN_POSITIVE);
     let harmed = Vec::from_iter(all.iter().filter(|(_, it)| it.is_harmed()).map(|(seed, _)| *seed));
@@ -148,8 +152,26 @@ fn regret() {
         all[all.len() / 100].1.outage.0
     );
     println!("Benefit: {:.1}%", 100.0 * benefit);
-    assert!(100 * harmed.len() <= all.len(), "{}", story(harmed[0]));
-    assert!(100 * long.len() <= all.len(), "{}", story(long[0].0));
+    (harmed, long, benefit)
+}
+
+#[test]
+fn regret() {
+    let all = for_seeds(Regret::of);
+    if let [(seed, _)] = all[..] {
+        println!("{}", story(seed));
+    }
+    let (count, (harmed, long, benefit)) = (all.len(), figures(all));
+    assert!(100 * harmed.len() <= count, "{}", story(harmed[0]));
+    assert!(100 * long.len() <= count, "{}", story(long[0].0));
     // A few histories may offer nothing but faults that end before they can be told from chance.
-    assert!(benefit >= 0.75 || all.len() < 100, "the benefit is {benefit}");
+    assert!(benefit >= 0.75 || count < 100, "the benefit is {benefit}");
+}
+
+/// The default leaves partial faults alone, so only its harm is bounded.
+#[test]
+fn harm_of_the_default() {
+    let all = for_seeds(|seed| Regret::with(seed, &with(seed, Run::for_outages).0));
+    let (count, (harmed, ..)) = (all.len(), figures(all));
+    assert!(100 * harmed.len() <= count, "{harmed:?}");
 }

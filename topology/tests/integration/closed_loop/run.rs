@@ -88,6 +88,12 @@ impl Run {
         self
     }
 
+    /// With the default, which acts only on outages.
+    pub fn for_outages(mut self) -> Self {
+        self.modes.outages_only = true;
+        self
+    }
+
     /// Seconds since the start.
     pub fn time(&self) -> f64 {
         self.step as f64 * DT

@@ -1,12 +1,13 @@
 //! The reasons for a plan's shares, as `portolan explain` and the dashboard give them.
 
 use portolan_core::catalog::Duplicate;
+use portolan_topology::estimate::PathState;
 use portolan_topology::feedback::{Limit, Mode};
 use portolan_topology::names::Locality;
 use portolan_topology::plan::{Plan, PlannedLocality, Reason, Tier};
 
 use crate::admin::model::{Explained, PlanBasis};
-use crate::feedback::paths::percent;
+use crate::feedback::paths::{PathShown, percent};
 
 /// A tier, as tables show it.
 pub fn tier(tier: &Tier) -> String {
@@ -91,6 +92,12 @@ pub fn caveats(explained: &Explained, basis: &PlanBasis) -> Vec<String> {
         if !names.is_empty() {
             notes.push(format!("{effect} ({mode:?}): {}", names.join(", ")));
         }
+    }
+    let is_observed = |path: &PathShown| path.status.state == PathState::Suspect && !path.status.enforced;
+    if modes.outages_only && modes.degraded == Mode::Enforce && basis.paths.iter().any(is_observed) {
+        notes.push(
+            "a path is left only if nearly every call fails; `pathHealth: Enforce` also leaves partial faults".into(),
+        );
     }
     notes.extend(basis.notes.iter().cloned());
     notes.extend(explained.plan.omitted.iter().map(|omitted| format!("{}: {}", omitted.cluster, omitted.because)));

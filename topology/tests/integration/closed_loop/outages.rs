@@ -1,0 +1,82 @@
+//! The default mode, which leaves only the paths that are unreachable or fail nearly every call.
+
+use portolan_topology::estimate::PathState;
+
+use super::each_seed;
+use super::faults::{DROPPED, SLOW, failing};
+use super::run::Run;
+use super::world::World;
+use crate::expect;
+
+fn warm(seed: u64) -> Run {
+    let mut run = Run::new(World::standard(100.0, seed)).for_outages();
+    run.run(30.0);
+    run
+}
+
+#[test]
+fn an_outage_is_left_and_returned_to() {
+    for fault in [DROPPED, failing(1.0), failing(0.97)] {
+        each_seed(|seed| {
+            let mut run = warm(seed);
+            run.world.zones[0].fault = fault;
+            expect!(run, run.run(60.0).success(36.0..90.0), >= 0.99);
+            run.world.zones[0].fault = failing(0.0);
+            expect!(run, run.run(300.0).log.last().unwrap().shares[0], == 1.0);
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn a_partial_fault_is_reported_and_moves_nothing() {
+    for fault in [failing(0.3), failing(0.6), SLOW] {
+        each_seed(|seed| {
+            let mut run = warm(seed);
+            run.world.zones[0].fault = fault;
+            expect!(run, run.run(120.0).fraction(30.0..150.0, |calls| calls.by_zone[0]), == 1.0);
+            let (_, last) = run.transitions.last().unwrap();
+            assert_eq!((last.state, last.enforced), (PathState::Suspect, false));
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn a_partial_fault_that_becomes_an_outage_is_left() {
+    each_seed(|seed| {
+        let mut run = warm(seed);
+        run.world.zones[0].fault = failing(0.3);
+        run.run(60.0).world.zones[0].fault = failing(1.0);
+        expect!(run, run.run(60.0).success(97.0..150.0), >= 0.99);
+        Ok(())
+    });
+}
+
+#[test]
+fn calls_that_were_moved_do_not_stay_with_a_partial_fault() {
+    each_seed(|seed| {
+        let mut run = warm(seed);
+        run.world.zones[0].fault = failing(1.0);
+        run.run(10.0).world.zones.iter_mut().for_each(|zone| zone.fault = failing(0.35));
+        run.world.zones[0].fault = failing(0.0);
+        expect!(run, run.run(60.0).success(50.0..100.0), >= 0.99);
+        Ok(())
+    });
+}
+
+#[test]
+fn pooled_evidence_moves_quiet_services_only_in_an_outage() {
+    for (errors, stay) in [(0.15, 50), (1.0, 0)] {
+        each_seed(|seed| {
+            let quiet = |service| Run::new(World::standard(0.3, 50 * seed + service)).for_outages();
+            let mut runs = Vec::from_iter((0..50).map(quiet));
+            Run::together(&mut runs, 120.0);
+            runs.iter_mut().for_each(|run| run.world.zones[0].fault = failing(errors));
+            Run::together(&mut runs, 20.0);
+            let stayed = runs.iter().filter(|run| run.log.last().unwrap().shares[0] == 1.0).count();
+            expect!(runs[0], stayed.abs_diff(stay), <= 1);
+            Ok(())
+        });
+    }
+}
