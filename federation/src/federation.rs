@@ -356,6 +356,8 @@ pub async fn start_with(
         let copy = policy::Copy::open(shared.replicas.raft_member().clone(), way, disk.clone());
         Policy::Copy(copy.map_err(policy::StartError::Store)?)
     };
+    let sources = shared.clone();
+    let catch_up = policy.catch_up(disk.clone(), move || sources.policy_sources());
     let (commands, command_queue) = mpsc::unbounded_channel();
     let coordinator_rng = StdRng::seed_from_u64(rng.random());
     let (coordinator, remote) =
@@ -413,13 +415,15 @@ pub async fn start_with(
     let (supervisor, progress) = (&shared.supervisor, outputs.progress.clone());
     let tasks = vec![
         supervisor.spawn_fallible("Raft member", policy.clone().panicked()),
+        supervisor.spawn("policy catch-up", catch_up),
         supervisor.spawn("replica follower", following),
         supervisor.spawn_fallible("peer server", server),
         supervisor.spawn(
             "peer tunnels",
             peers::keep_tunnels(shared.clone(), credentials.clone(), remote.subscribe().snapshots()),
         ),
-        supervisor.spawn("peer dialer", peers::keep_dialled(shared.clone(), net, credentials, dial_rng)),
+        supervisor
+            .spawn("peer dialer", peers::keep_dialled(shared.clone(), net, credentials, policy.cut_off(), dial_rng)),
         supervisor.spawn("federation coordinator", coordinator.run(inputs)),
     ];
     let _stop = stop.drop_guard();

@@ -70,6 +70,21 @@ pub trait Store: Send + Sync + 'static {
     fn set_watermark(&self, _value: &[u8]) -> io::Result<()> {
         Ok(())
     }
+    /// After a write has failed for lack of space or file descriptors: forgets that, and whatever is not durable, as a
+    /// restart would. Fails while the shortage lasts.
+    fn reopen(&self) -> io::Result<()> {
+        Err(io::Error::new(io::ErrorKind::Unsupported, "this store cannot be reopened"))
+    }
+}
+
+/// Whether `error` is a lack of disk space or file descriptors, which damages nothing and may pass.
+pub(crate) fn is_shortage(error: &io::Error) -> bool {
+    // sled and openraft keep only the text of some errors. The numbers are ENFILE, EMFILE and ENOSPC.
+    let text = error.to_string();
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+        || [23, 24, 28]
+            .iter()
+            .any(|code| text.contains(&format!("os error {code})")) || text.contains(&format!("code: {code},")))
 }
 
 /// Whether `record` may name a record: letters, digits, `.`, `-` and `_`, in parts divided by `/`, none of them empty

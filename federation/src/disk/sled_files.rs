@@ -18,6 +18,7 @@ use sled::IVec;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::dir::{create_folders, sync_parent};
+use super::is_shortage;
 
 /// All keys and values.
 pub(super) type Pairs = BTreeMap<Vec<u8>, IVec>;
@@ -30,6 +31,9 @@ const BLOBS: &str = "blobs";
 const WATERMARK: &str = "watermark";
 /// A database is rewritten when it exceeds twice its compact size by this many bytes.
 const SLACK: u64 = 8 << 20;
+
+/// The free space that a database needs to be reopened. It holds the largest write twice.
+const ROOM: usize = 4 << 20;
 
 /// A database folder.
 #[derive(Debug)]
@@ -52,6 +56,19 @@ impl SledFiles {
     pub(super) fn read(&mut self) -> io::Result<Pairs> {
         let read = catch_unwind(AssertUnwindSafe(|| self.database()?.read()));
         read.unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::InvalidData, "sled panicked while reading it")))
+    }
+
+    /// Closes the database and reads it again, once there is room. A write that failed for another reason stays final.
+    pub(super) fn reopen(&mut self) -> io::Result<Pairs> {
+        let failure = self.failure.clone().map(|(kind, message)| io::Error::new(kind, message));
+        failure.filter(|error| !is_shortage(error)).map_or(Ok(()), Err)?;
+        let mut probe = tempfile::tempfile_in(self.folder.parent().unwrap_or(&self.folder))?;
+        probe.write_all(&vec![1; ROOM]).and_then(|()| probe.sync_data())?;
+        drop(probe);
+        self.open = None;
+        let pairs = self.read();
+        self.failure = pairs.as_ref().err().map(|error| (error.kind(), error.to_string()));
+        pairs
     }
 
     pub(super) fn read_watermark(&self) -> Option<Vec<u8>> {

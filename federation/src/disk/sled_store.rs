@@ -92,6 +92,14 @@ impl Store for SledStore {
         *self.watermark.lock() = Some(value.to_vec());
         Ok(())
     }
+
+    fn reopen(&self) -> io::Result<()> {
+        // The watermark in memory is the last one that was acknowledged, so it stays.
+        let mut files = self.files.lock();
+        let pairs = files.reopen()?;
+        *self.pairs.write() = pairs;
+        Ok(())
+    }
 }
 
 #[cfg(test)]
@@ -134,6 +142,18 @@ mod tests {
         let store = SledStore::open(&folder).unwrap();
         assert_eq!(store.get(b"large").unwrap(), Some(vec![39; 1 << 20]));
         assert_eq!(store.watermark().unwrap(), b"kept");
+    }
+
+    #[test]
+    fn a_reopened_database_has_every_value_and_takes_more() {
+        let dir = written();
+        let store = SledStore::open(&dir.path().join("store")).unwrap();
+        store.reopen().unwrap();
+        put(&store, "small", vec![3]);
+        store.reopen().unwrap();
+        assert_eq!(store.get(b"small").unwrap(), Some(vec![3]));
+        drop(store);
+        assert_whole(&dir);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! One connection to each other cluster of the topology, dialled again with backoff and jitter for as long as it is there.
 //!
 //! The publisher uses them for gossip. A Raft member that is not the publisher needs them only for Raft. Other replicas
-//! need none.
+//! need only the voters, and only while Raft does not reach them.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,7 +15,7 @@ use portolan_topology::topology::ControlPlane;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rustls::ClientConfig;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::task::AbortOnDropHandle;
@@ -44,12 +44,12 @@ enum Purpose {
     Raft,
 }
 
-/// What this replica needs connections for, if it needs any.
-fn purpose(shared: &Shared) -> Option<Purpose> {
+/// What this replica needs a connection to the control plane `at` for, if it needs one.
+fn purpose(shared: &Shared, at: &ControlPlane, cut_off: bool) -> Option<Purpose> {
     if shared.replicas.publishing() {
         Some(Purpose::Gossip)
     } else {
-        shared.replicas.is_raft_member().then_some(Purpose::Raft)
+        (shared.replicas.is_raft_member() || (cut_off && at.voter)).then_some(Purpose::Raft)
     }
 }
 
@@ -58,6 +58,7 @@ pub(crate) async fn keep_dialled(
     shared: Arc<Shared>,
     net: Arc<dyn Net>,
     credentials: Arc<Credentials>,
+    mut cut_off: watch::Receiver<bool>,
     mut rng: StdRng,
 ) {
     let mut topology = shared.topology.clone();
@@ -65,12 +66,13 @@ pub(crate) async fn keep_dialled(
     let mut dialling: BTreeMap<ClusterName, (Target, AbortOnDropHandle<()>)> = BTreeMap::new();
     loop {
         own_status.borrow_and_update();
-        let purpose = purpose(&shared);
+        let is_cut_off = *cut_off.borrow_and_update();
+        let target = |at: &ControlPlane| Some((at.clone(), purpose(&shared, at, is_cut_off)?));
         let wanted: BTreeMap<_, _> = topology
             .borrow_and_update()
             .clusters()
             .filter(|cluster| cluster.name != shared.cluster)
-            .filter_map(|cluster| Some((cluster.name.clone(), (cluster.control_plane.clone(), purpose?))))
+            .filter_map(|cluster| Some((cluster.name.clone(), target(&cluster.control_plane)?)))
             .collect();
         dialling.retain(|cluster, (target, _)| wanted.get(cluster) == Some(target));
         for (cluster, target) in wanted {
@@ -92,7 +94,8 @@ pub(crate) async fn keep_dialled(
         tokio::select! {
             Ok(()) = topology.changed() => {}
             Ok(()) = own_status.changed() => {}
-            // Neither will change any more; the connections stay.
+            Ok(()) = cut_off.changed() => {}
+            // None will change any more; the connections stay.
             else => std::future::pending().await,
         }
     }

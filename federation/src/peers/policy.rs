@@ -6,13 +6,17 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use portolan_topology::names::ClusterName;
+use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
 use super::Shared;
 use super::server::identity;
-use crate::policy::{Courier, Policy};
+use crate::policy::{Courier, Policy, Source};
 use crate::proto;
 use crate::proto::policy_group_client::PolicyGroupClient;
+
+/// The largest answer to a fetch. It equals the largest backup that can be restored.
+const ALL_POLICY: usize = 64 << 20;
 
 /// Serves [`proto::policy_group_server::PolicyGroup`].
 pub(crate) struct PolicyService {
@@ -39,6 +43,29 @@ impl proto::policy_group_server::PolicyGroup for PolicyService {
         let answer = seat.answer(from, &request.get_ref().body).await;
         let body = answer.map_err(|error| Status::invalid_argument(error.to_string()))?;
         Ok(Response::new(proto::PolicyAnswer { body: body.into() }))
+    }
+
+    async fn fetch(&self, request: Request<proto::PolicyCall>) -> Result<Response<proto::PolicyAnswer>, Status> {
+        let answer = self.policy.answer_fetch(&request.get_ref().body).await;
+        let body = answer.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        Ok(Response::new(proto::PolicyAnswer { body: body.into() }))
+    }
+}
+
+impl Shared {
+    /// The connected voters and replicas of this cluster. Each of them can decide this replica's policy anyway.
+    pub(crate) fn policy_sources(&self) -> Vec<Channel> {
+        let (topology, channels) = (self.topology.borrow().clone(), self.links.channels().borrow().clone());
+        let voters = topology.voters().into_iter().filter_map(|voter| Some(channels.get(&voter.name)?.channel.clone()));
+        voters.chain(self.replicas.known().iter().filter_map(|(node, _)| self.replicas.channel(node))).collect()
+    }
+}
+
+impl Source for Channel {
+    async fn fetch(&self, body: Vec<u8>, limit: Duration) -> io::Result<Vec<u8>> {
+        let mut client = PolicyGroupClient::new(self.clone()).max_decoding_message_size(ALL_POLICY);
+        let answer = tokio::time::timeout(limit, client.fetch(proto::PolicyCall { body: body.into() })).await?;
+        Ok(answer.map_err(io::Error::other)?.into_inner().body.to_vec())
     }
 }
 

@@ -197,7 +197,13 @@ async fn a_peer_that_rejects_calls_stays_unreachable_across_retries() {
     known.regions[0].clusters[0].control_plane.port = port.address.parse::<SocketAddr>().unwrap().port();
     let shared = shared("stranger", known, mpsc::channel(1).0, mpsc::channel(1).0);
     let credentials = Arc::new(port.credentials("stranger"));
-    tokio::spawn(keep_dialled(shared.clone(), Arc::new(TokioNet), credentials, StdRng::seed_from_u64(1)));
+    tokio::spawn(keep_dialled(
+        shared.clone(),
+        Arc::new(TokioNet),
+        credentials,
+        watch::channel(false).1,
+        StdRng::seed_from_u64(1),
+    ));
     let since_when = async |refusals: u64| {
         while port.shared.refusals.counts().get(&Refusal::Identity).is_none_or(|count| *count < refusals) {
             tokio::task::yield_now().await;
@@ -227,7 +233,13 @@ async fn a_replaced_dial_task_does_not_remove_its_successors_channel() {
         None
     });
     let credentials = Arc::new(port.credentials("b"));
-    tokio::spawn(keep_dialled(shared.clone(), Arc::new(TokioNet), credentials.clone(), StdRng::seed_from_u64(1)));
+    tokio::spawn(keep_dialled(
+        shared.clone(),
+        Arc::new(TokioNet),
+        credentials.clone(),
+        watch::channel(false).1,
+        StdRng::seed_from_u64(1),
+    ));
     is_blocked.recv().await.unwrap();
     let mut channels = shared.links.channels();
     let old = channels.borrow()[&name("a")].id;

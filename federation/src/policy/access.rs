@@ -153,8 +153,8 @@ pub enum WriteError {
     },
     /// The cluster's Raft member has stopped. Nothing was written.
     #[error(
-        "policy is frozen in this cluster: its Raft member has stopped ({why}); fix the cause, for example by freeing \
-         disk space, and restart the control plane"
+        "policy is read-only in this cluster: its Raft member has stopped ({why}). It resumes once there is disk space \
+         and a free file descriptor; after any other error, fix the cause and restart the control plane"
     )]
     Ended {
         /// The error that stopped it.

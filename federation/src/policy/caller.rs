@@ -19,7 +19,7 @@ use super::transfer::{FIRST_PART, Part, next_size};
 use crate::fleet::POLICY_CHUNKED_APPEND;
 
 /// The bandwidth, in bytes per second, that is assumed for a peer that cannot receive a message in parts.
-const SLOWEST_LINK: f64 = 64.0 * 1024.0;
+pub(super) const SLOWEST_LINK: f64 = 64.0 * 1024.0;
 
 /// Carries a message to another cluster's control plane, and its reply back.
 #[async_trait]

@@ -73,6 +73,8 @@ struct News {
     standing: Standing,
     #[serde(default)]
     progress: Progress,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    replaces: Vec<String>,
     update: Update,
 }
 
@@ -95,13 +97,13 @@ impl Feed {
     pub(crate) async fn next(&mut self) -> io::Result<Vec<u8>> {
         let stopped = |_| io::Error::new(io::ErrorKind::BrokenPipe, "the Raft member has stopped");
         self.published.changed().await.map_err(stopped)?;
-        let Published { machine, standing, progress, .. } = self.published.borrow_and_update().clone();
+        let Published { machine, standing, progress, replaces, .. } = self.published.borrow_and_update().clone();
         let update = match self.sent.replace((standing.group.clone(), standing.revision)) {
             Some((group, revision)) if group == standing.group => machine.since(revision),
             // Revisions of different groups cannot be compared.
             _ => Update::Whole(Machine::clone(&machine)),
         };
-        Ok(record::encode(&News { standing, progress, update })?)
+        Ok(record::encode(&News { standing, progress, replaces, update })?)
     }
 }
 
@@ -174,9 +176,9 @@ impl Copy {
 
     /// Applies a message of the [`Feed`].
     pub(crate) fn take(&self, body: &[u8]) -> Result<(), RecordError> {
-        let News { standing, progress, update } = record::decode(body)?;
-        let Published { mut machine, standing: Standing { group: ours, .. }, .. } =
-            self.outputs.published.borrow().clone();
+        let News { standing, mut progress, replaces, update } = record::decode(body)?;
+        let Published { mut machine, standing: Standing { group: ours, .. }, .. } = self.outputs.own();
+        progress.unjoined |= standing.group.is_none();
         let takes = match &update {
             Update::Since { changes, .. } => !changes.is_empty(),
             // A member that has just started may not know yet how much of its log is committed.
@@ -190,16 +192,16 @@ impl Copy {
             Arc::make_mut(&mut machine).update(update);
         }
         let standing = Standing { group: standing.group.or(ours), revision: machine.policy().revision, ..standing };
-        self.outputs.publish(Published { machine, applied: None, standing, progress });
+        self.outputs.publish(Published { machine, applied: None, standing, progress, replaces });
         Ok(())
     }
 
     /// Records that the Raft member's replica is unreachable. The copy remains in effect.
     pub(crate) fn away(&self) {
-        let mut now = self.outputs.published.borrow().clone();
+        let mut now = self.outputs.own();
         now.standing.voters.iter_mut().for_each(|voter| voter.answers = Answers::No);
         now.standing = Standing { leader: None, reach: Reach { answering: 0, ..now.standing.reach }, ..now.standing };
-        self.outputs.publish(Published { progress: Progress::default(), ..now });
+        self.outputs.publish(Published { progress: Progress { unheard: true, ..Progress::default() }, ..now });
     }
 
     /// Writes through the Raft member, and returns once this replica has the write.

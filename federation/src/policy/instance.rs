@@ -6,11 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::{LogId, Raft, RaftMetrics};
+use parking_lot::Mutex;
 use portolan_topology::names::ClusterName;
 use portolan_topology::topology::Topology;
 use rand::rngs::StdRng;
 use tokio::sync::{RwLock, watch};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::caller::{Caller, Courier};
 use super::elections::{self, Quorum};
@@ -58,9 +59,11 @@ pub(super) struct Instance {
     pub(super) evidence: watch::Sender<Evidence>,
     /// On the leader: shared by writes, and held alone by one that has a precondition.
     pub(super) writing: RwLock<()>,
+    /// When a leader last sent it something.
+    pub(super) heard: Mutex<Option<Instant>>,
     /// What the store held at the start, and the clusters that voted then.
     at_start: (Watermark, BTreeSet<String>),
-    storage: Storage,
+    pub(super) storage: Storage,
 }
 
 impl Instance {
@@ -83,7 +86,20 @@ impl Instance {
         let voters = members.voter_ids().filter_map(|id| Some(members.get_node(&id)?.cluster.clone())).collect();
         let evidence = watch::Sender::new(Evidence::new(restarted && members.voter_ids().any(|id| id == seat)));
         let (quorum, writing, at_start) = (watch::Sender::default(), RwLock::default(), (stored, voters));
-        Ok(Self { context, seat, raft, caller, log, applied, quorum, evidence, writing, at_start, storage })
+        Ok(Self {
+            context,
+            seat,
+            raft,
+            caller,
+            log,
+            applied,
+            quorum,
+            evidence,
+            writing,
+            heard: Mutex::default(),
+            at_start,
+            storage,
+        })
     }
 
     /// Does the background work for as long as it is polled.
@@ -101,6 +117,10 @@ impl Instance {
 
     pub(super) fn metrics(&self) -> RaftMetrics<u64, Member> {
         self.raft.metrics().borrow().clone()
+    }
+
+    pub(super) fn hears_a_leader(&self) -> bool {
+        self.heard.lock().is_some_and(|at| at.elapsed() < self.context.timing.election_min)
     }
 
     pub(super) fn last_applied(&self) -> Option<LogId<u64>> {

@@ -93,6 +93,15 @@ impl Machine {
         self.history.iter().map(Arc::as_ref)
     }
 
+    /// Whether the history has a change of this `revision` that was written `at` that time, or no longer reaches back to it.
+    pub(super) fn may_contain(&self, revision: u64, at: Timestamp) -> bool {
+        let first = self.history.partition_point(|change| change.revision < revision);
+        match self.history.get(first) {
+            Some(change) if change.revision == revision => change.at == at,
+            _ => first == 0,
+        }
+    }
+
     /// Applies a committed command, whole or not at all. `revision` is its log index.
     pub(super) fn execute(&mut self, revision: u64, command: &Command) -> Outcome {
         if let Some(outcome) = self.precheck(command) {

@@ -6,6 +6,7 @@
 
 mod access;
 mod caller;
+mod catch_up;
 mod compat;
 mod copy;
 mod elections;
@@ -39,6 +40,7 @@ mod tests;
 
 pub use access::{Policy, Reason, WriteError};
 pub use caller::{CallError, Courier};
+pub(crate) use catch_up::Source;
 pub use compat::{Change, Command, PolicyChange};
 pub use copy::Copy;
 pub(crate) use copy::{Feed, ToSeat};

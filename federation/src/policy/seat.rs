@@ -12,6 +12,7 @@ use portolan_topology::topology::Topology;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -22,11 +23,11 @@ use super::recovery::{self, Transition};
 use super::rights::Rights;
 use super::server;
 use super::status::{Outputs, Published, Standing};
-use super::storage::Storage;
+use super::storage::{Storage, blocking};
 use super::timing::Timing;
 use super::transfer::Reassembly;
 use super::watermark::find_loss;
-use crate::disk::{Disk, Store};
+use crate::disk::{Disk, Store, is_shortage};
 
 /// The settings of a Raft member.
 pub struct Config {
@@ -40,6 +41,9 @@ pub struct Config {
 
 /// The shortest heartbeat interval between regions.
 pub const HEARTBEAT_FLOOR: Duration = Duration::from_millis(500);
+
+/// The pause before a member that ran out of space or file descriptors tries again.
+const REOPEN_AFTER: Duration = Duration::from_secs(3);
 
 /// Why the Raft member cannot start.
 #[derive(Debug, thiserror::Error)]
@@ -177,30 +181,48 @@ impl Seat {
     }
 }
 
-/// Runs one instance after the other, until the disk fails between two of them.
+/// Runs one instance after the other, until the disk fails for another reason than a shortage.
 async fn run(
     current: watch::Sender<Arc<Instance>>,
     outputs: Outputs,
     mut requests: mpsc::Receiver<Requested>,
     mut rng: StdRng,
 ) {
+    let mut is_short = false;
     loop {
         let instance = current.borrow().clone();
         let (transition, done) = tokio::select! {
-            Some(lineage) = instance.caller.group.successor() => (Transition::Join(lineage), None),
-            Some((transition, done)) = requests.recv() => (transition, Some(done)),
-            () = instance.work(&outputs, StdRng::seed_from_u64(rng.random())) => return,
+            Some(lineage) = instance.caller.group.successor(), if !is_short => (Some(Transition::Join(lineage)), None),
+            Some((transition, done)) = requests.recv() => (Some(transition), Some(done)),
+            () = instance.work(&outputs, StdRng::seed_from_u64(rng.random())), if !is_short => return,
+            Some(error) = instance.storage.shortage(), if !is_short => {
+                instance.stop().await;
+                outputs.end(&error);
+                is_short = true;
+                continue;
+            }
+            () = sleep(REOPEN_AFTER), if is_short => (None, None),
         };
         instance.stop().await;
         let next = async {
-            recovery::carry_out(&instance, transition, &mut rng).await?;
-            let next = Instance::start(instance.context.clone(), false, &mut rng).await.map_err(io::Error::other)?;
+            match transition {
+                Some(transition) => recovery::carry_out(&instance, transition, &mut rng).await?,
+                None => reopen(&instance.context.store).await?,
+            }
+            let started = Instance::start(instance.context.clone(), done.is_none() && is_short, &mut rng).await;
+            let next = started.map_err(io::Error::other)?;
             outputs.publish(Published::of(&next));
             current.send_replace(Arc::new(next));
             Ok(())
         };
         let result: io::Result<()> = next.await;
-        let failed = result.as_ref().inspect_err(|error| outputs.end(error)).is_err();
+        let was_short = std::mem::replace(&mut is_short, result.as_ref().is_err_and(is_shortage));
+        match &result {
+            Ok(()) if was_short => tracing::info!("the policy store was reopened; the Raft member has resumed"),
+            Err(error) if !was_short || (!is_short && error.kind() != io::ErrorKind::Unsupported) => outputs.end(error),
+            _ => {}
+        }
+        let failed = result.is_err() && !is_short;
         if let Some(done) = done {
             let _ = done.send(result);
         }
@@ -208,4 +230,16 @@ async fn run(
             return;
         }
     }
+}
+
+/// Opens the store again, and checks it as a start does.
+async fn reopen(store: &Arc<dyn Store>) -> io::Result<()> {
+    let store = Arc::clone(store);
+    blocking(move || {
+        store.reopen()?;
+        find_loss(&Storage::new(store))?.map_or(Ok(()), |loss| {
+            Err(io::Error::new(io::ErrorKind::InvalidData, format!("the policy store is damaged: {loss}")))
+        })
+    })
+    .await
 }

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use openraft::error::RaftError;
+use openraft::raft::AppendEntriesResponse;
 use portolan_topology::names::ClusterName;
 use portolan_topology::policy::model::PolicyObject;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::elections;
 use super::instance::Instance;
@@ -34,7 +35,10 @@ pub(super) async fn answer(
                 let (frame, attachment) = record::decode_with(&body)?;
                 reply(instance, from, frame, attachment).await
             }
-            Received::UpTo(offset) => Reply::Received(offset),
+            Received::UpTo(offset) => {
+                *instance.heard.lock() = Some(Instant::now());
+                Reply::Received(offset)
+            }
             Received::TooLarge => failed(format!("a message of {} bytes is too large", part.length)),
         },
         _ => reply(instance, from, frame, attachment).await,
@@ -54,7 +58,14 @@ async fn reply(instance: &Instance, from: &ClusterName, mut frame: Frame<Request
     if let Some(data) = frame.message.attachment().filter(|data| data.is_empty()) {
         *data = attachment;
     }
-    match handle(instance, from, frame.message).await {
+    let reply = handle(instance, from, frame.message).await;
+    // A deposed leader may still send, and is told of a higher vote.
+    if matches!(&reply, Reply::Append(Ok(it)) if !matches!(it, AppendEntriesResponse::HigherVote(_)))
+        || matches!(reply, Reply::Snapshot(Ok(_)))
+    {
+        *instance.heard.lock() = Some(Instant::now());
+    }
+    match reply {
         // Version 0.1.0 has no such reply. Without one it reports an unknown outcome when its own time is up.
         Reply::Unknown(_) if !frame.features.contains(POLICY_CHUNKED_APPEND) => std::future::pending().await,
         reply => reply,

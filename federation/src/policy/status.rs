@@ -2,14 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use openraft::ServerState;
 use openraft::error::Fatal;
+use parking_lot::Mutex;
 use portolan_topology::policy::model::PolicySet;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
+use super::catch_up::{Fetched, Version};
 use super::compat;
 use super::elections::Reach;
 use super::instance::Instance;
@@ -18,11 +20,14 @@ use super::recovery::awaited;
 use super::voters::Voter;
 use crate::model::Role;
 
+/// Shared, because readers take another allocation for a change.
+static NO_POLICY: LazyLock<Arc<Machine>> = LazyLock::new(Arc::default);
+
 /// A cluster's Raft status.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Standing {
-    /// The group's id. `None`: the group has not formed, or this cluster has not joined it yet.
+    /// The id of the group whose policy this replica has. `None`: it has none yet.
     pub group: Option<String>,
     /// Leader, voter or learner. `None` while the group does not know this member.
     pub role: Option<Role>,
@@ -35,7 +40,8 @@ pub struct Standing {
     /// The voters, sorted by cluster.
     #[serde(default)]
     pub voters: Vec<Voter>,
-    /// The storage error that stopped this cluster's Raft member. It stays stopped until its replica restarts.
+    /// The storage error that stopped this cluster's Raft member. It resumes by itself only after a lack of disk
+    /// space or file descriptors.
     #[serde(default)]
     pub ended: Option<String>,
 }
@@ -55,6 +61,13 @@ pub struct Progress {
     /// The clusters that have not joined the group since a restore or recovery. Their revisions are another group's.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub awaited: BTreeSet<String>,
+    /// Whether this cluster has policy only from other control planes, because its member has not joined the group.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub unjoined: bool,
+    /// Whether no leader has sent the member anything for an election timeout.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) unheard: bool,
 }
 
 /// The applied policy, and the Raft group whose revisions it has.
@@ -75,6 +88,8 @@ pub(super) struct Published {
     pub(super) applied: Option<u64>,
     pub(super) standing: Standing,
     pub(super) progress: Progress,
+    /// The groups that its group has replaced.
+    pub(super) replaces: Vec<String>,
 }
 
 /// The channels that readers watch. They outlive an [`Instance`].
@@ -85,11 +100,57 @@ pub(super) struct Outputs {
     pub(super) released: Arc<compat::Channels>,
     pub(super) standing: watch::Sender<Standing>,
     pub(super) group_policy: watch::Sender<GroupPolicy>,
+    /// Whether Raft does not reach this replica.
+    pub(super) cut_off: watch::Sender<bool>,
+    /// The member's state, and the later policy that is published in place of its own. Changes hold the lock.
+    own: Arc<Mutex<Published>>,
+    pub(super) fetched: watch::Sender<Option<Fetched>>,
 }
 
 impl Outputs {
-    /// Publishes `next`, waking only the readers of what changed. Only one task calls this at a time.
+    /// The member's state, without any fetched policy.
+    pub(super) fn own(&self) -> Published {
+        self.own.lock().clone()
+    }
+
+    /// Publishes the member's `next` state.
     pub(super) fn publish(&self, next: Published) {
+        let mut own = self.own.lock();
+        // A member that starts anew has no policy for a while.
+        if next.standing.group.is_none() && own.standing.group.is_some() {
+            self.fetched.send_replace(Fetched::of(&self.published.borrow()));
+        }
+        *own = next;
+        self.merge(&own);
+    }
+
+    /// Publishes `fetched` if it follows the published policy, and returns whether it does.
+    pub(super) fn offer(&self, fetched: Fetched) -> bool {
+        let own = self.own.lock();
+        let is_newer = fetched.follows(&Version::of(&self.published.borrow()));
+        if is_newer {
+            self.fetched.send_replace(Some(fetched));
+            self.merge(&own);
+        }
+        is_newer
+    }
+
+    fn merge(&self, own: &Published) {
+        self.fetched.send_if_modified(|fetched| fetched.take_if(|it| !it.follows(&Version::of(own))).is_some());
+        let mut next = own.clone();
+        let fetched = self.fetched.borrow().clone();
+        if let Some(Fetched { group, replaces, machine }) = fetched {
+            next.progress.unjoined |= next.standing.group.replace(group).is_none();
+            (next.standing.revision, next.replaces, next.machine) = (machine.policy().revision, replaces, machine);
+        }
+        // Members before 0.1.3 report only whether they know a leader.
+        let cut_off = own.progress.unheard || (own.standing.leader.is_none() && own.standing.group.is_some());
+        self.cut_off.send_if_modified(|before| std::mem::replace(before, cut_off) != cut_off);
+        self.send(next);
+    }
+
+    /// Wakes only the readers of what has changed.
+    fn send(&self, next: Published) {
         let last = self.published.borrow().clone();
         let same_policy = Arc::ptr_eq(&last.machine, &next.machine);
         if !same_policy && last.machine.policy() != next.machine.policy() {
@@ -143,11 +204,11 @@ impl Outputs {
 
     /// Publishes that the member has stopped. Its policy remains in effect.
     pub(super) fn end(&self, error: &dyn std::error::Error) {
-        tracing::error!(%error, "the Raft member has stopped and policy is frozen here; fix the cause and restart");
-        let last = self.published.borrow().clone();
+        tracing::error!(%error, "the Raft member has stopped; policy is read-only here");
+        let last = self.own();
         let Standing { group, revision, .. } = last.standing;
         let standing = Standing { group, revision, ended: Some(error.to_string()), ..Standing::default() };
-        let progress = Progress { data_loss: last.progress.data_loss, ..Progress::default() };
+        let progress = Progress { data_loss: last.progress.data_loss, unheard: true, ..Progress::default() };
         self.publish(Published { standing, progress, ..last });
     }
 }
@@ -159,23 +220,38 @@ impl Published {
         let membership = metrics.membership_config.membership();
         // openraft keeps naming a leader that has died or lost its quorum.
         let leader = metrics.current_leader.filter(|seat| !quorum.lost && !quorum.unable_to_lead.contains(seat));
+        // Until then, a new member goes through earlier states of the policy, which may lack a restriction.
+        let has_joined = applied.membership.membership().get_node(&instance.seat).is_some();
         let role = match metrics.state {
+            _ if !has_joined => None,
             ServerState::Leader if leader.is_some() => Some(Role::Leader),
             _ if membership.voter_ids().any(|seat| seat == metrics.id) => Some(Role::Voter),
             _ => membership.get_node(&metrics.id).map(|_| Role::Learner),
         };
+        let lineage = instance.caller.group.lineage().filter(|_| has_joined);
+        let (group, replaces) =
+            lineage.map_or((applied.of_replaced_group.clone(), Vec::new()), |it| (Some(it.id), it.replaces));
+        let machine = if group.is_some() { &applied.machine } else { &*NO_POLICY }.clone();
         let standing = Standing {
-            group: applied.of_replaced_group.clone().or_else(|| instance.caller.group.id()),
+            group,
             role,
             leader: leader.and_then(|seat| membership.get_node(&seat)).map(|member| member.cluster.clone()),
-            revision: applied.machine.policy().revision,
+            revision: machine.policy().revision,
             reach: Reach::of(&quorum.voters),
             voters: quorum.voters,
             ended: None,
         };
         let awaited = awaited(membership).map(str::to_owned).collect();
         let data_loss = instance.evidence.borrow().describe(applied.last);
-        let progress = Progress { no_quorum: quorum.lost, lag: quorum.lag, data_loss, awaited };
-        Self { machine: Arc::clone(&applied.machine), applied: applied.last.map(|last| last.index), standing, progress }
+        let unheard = role != Some(Role::Leader) && !instance.hears_a_leader();
+        let progress =
+            Progress { no_quorum: quorum.lost, lag: quorum.lag, data_loss, awaited, unjoined: false, unheard };
+        Self {
+            machine,
+            applied: applied.last.filter(|_| has_joined).map(|last| last.index),
+            standing,
+            progress,
+            replaces,
+        }
     }
 }

@@ -6,10 +6,11 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::sync::watch;
 
 use super::record;
 use super::watermark::Watermark;
-use crate::disk::Store;
+use crate::disk::{Store, is_shortage};
 
 /// This member's Raft id.
 pub(super) const MEMBER_ID: &[u8] = b"meta/seat";
@@ -41,11 +42,13 @@ pub(super) struct Storage {
     pub(super) store: Arc<dyn Store>,
     /// Held during a write.
     closed: Arc<Mutex<bool>>,
+    /// The first write that failed for lack of space or file descriptors.
+    shortage: watch::Sender<Option<String>>,
 }
 
 impl Storage {
     pub(super) fn new(store: Arc<dyn Store>) -> Self {
-        Self { store, closed: Arc::default() }
+        Self { store, closed: Arc::default(), shortage: watch::Sender::default() }
     }
 
     pub(super) fn get<T: DeserializeOwned>(&self, key: &[u8]) -> io::Result<Option<T>> {
@@ -80,9 +83,20 @@ impl Storage {
             if *closed {
                 return Err(io::Error::other("the Raft instance has stopped"));
             }
-            write(&*storage.store)
+            write(&*storage.store).inspect_err(|error| {
+                storage.shortage.send_if_modified(|first| {
+                    let is_first = first.is_none() && is_shortage(error);
+                    *first = first.take().or_else(|| is_first.then(|| error.to_string()));
+                    is_first
+                });
+            })
         })
         .await
+    }
+
+    /// Waits until a write has failed for lack of space or file descriptors.
+    pub(super) async fn shortage(&self) -> Option<io::Error> {
+        self.shortage.subscribe().wait_for(Option::is_some).await.ok()?.clone().map(io::Error::other)
     }
 
     /// Waits for a write in progress and rejects later ones: openraft's snapshot tasks outlive its shutdown.

@@ -1,5 +1,6 @@
 //! Whole Raft groups in one process, in simulated time.
 
+mod catch_up;
 mod compaction;
 mod crashes;
 mod damaged;

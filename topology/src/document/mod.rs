@@ -181,6 +181,27 @@ impl Document {
         (!matches!(node.value, node::Value::Null)).then_some(node.span)
     }
 
+    /// Warns of each of `fields` that is written under `spec` without a value, as a template leaves it. Each comes with
+    /// what its absence means.
+    pub(crate) fn warn_of_empty(&self, fields: &[(&str, &str)], report: &mut Report) {
+        let mut nodes = Vec::from_iter(self.root.get("spec"));
+        while let Some(node) = nodes.pop() {
+            match &node.value {
+                Value::List(items) => nodes.extend(items),
+                Value::Mapping(entries) => {
+                    for (key, value) in entries {
+                        let field = fields.iter().find(|(name, _)| *name == key.name() && value.value == Value::Null);
+                        if let Some((name, effect)) = field {
+                            report.warning(key.span(), format!("`{name}` is empty, so {effect}; set or remove it"));
+                        }
+                        nodes.push(value);
+                    }
+                }
+                _ => {}
+            }
+        }
+    }
+
     /// Its `kind`.
     #[must_use]
     pub fn kind(&self) -> Option<&str> {

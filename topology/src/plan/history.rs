@@ -33,6 +33,9 @@ pub(super) struct History {
     /// The latest outage. Earlier versions neither write nor read this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     outage: Option<Outage>,
+    /// When the last restoration after a drain began. Earlier versions ignore it too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    restored: Option<Duration>,
 }
 
 /// A period without ready endpoints.
@@ -131,7 +134,7 @@ pub(super) struct Sight<'a> {
 
 impl History {
     pub(super) fn new(locality: Locality) -> Self {
-        Self { locality, recovery: None, flaps: 0, in_force: Vec::new(), draining: None, outage: None }
+        Self { locality, recovery: None, flaps: 0, in_force: Vec::new(), draining: None, outage: None, restored: None }
     }
 
     /// Whether this history must still be kept.
@@ -231,7 +234,7 @@ impl History {
             && let Some(ended) = decisive(&before, sight.in_force, |drain| drain.restore_over)
         {
             let ramp = Ramp { since: now, over: ended.restore_over, from: sight.served };
-            self.recovery = Some(Recovery::Ramping(ramp));
+            (self.recovery, self.restored) = (Some(Recovery::Ramping(ramp)), Some(now));
         }
         if takes > took && matches!(self.recovery, Some(Recovery::Ramping(_))) {
             self.recovery = None;
@@ -286,6 +289,17 @@ impl History {
         };
         let draining = self.draining.as_ref().and_then(|draining| draining.ramp.next(now));
         recovery.into_iter().chain(draining).min()
+    }
+
+    /// Takes over the ramps of a drain and its restoration from `before`, unless the clock has gone back since they began.
+    pub(super) fn continue_drain(&mut self, before: &Self, now: Duration) {
+        if before.draining.as_ref().is_some_and(|draining| draining.ramp.since <= now) {
+            self.draining.clone_from(&before.draining);
+        }
+        if matches!(before.recovery, Some(Recovery::Ramping(it)) if Some(it.since) == before.restored && it.since <= now)
+        {
+            self.recovery = before.recovery;
+        }
     }
 
     /// Rebases the history on the new process's clock: drains in progress count as complete, a hold-down restarts, and

@@ -95,6 +95,16 @@ impl Paced {
         }
     }
 
+    /// Like [`Self::after_restart`], for a clock that has kept its origin: drains and their restorations go on.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn resumed(self, now: Duration) -> Self {
+        let before = self.histories.clone();
+        let mut resumed = self.after_restart(now);
+        resumed.histories.iter_mut().zip(&before).for_each(|(history, before)| history.continue_drain(before, now));
+        resumed
+    }
+
     /// Whether a restart would continue from both in the same way. Standby localities and timers have no effect on that.
     #[must_use]
     pub fn resumes_like(&self, other: &Self) -> bool {
@@ -530,7 +540,7 @@ impl<'a> Pacer<'a> {
     /// Whether the shares must change immediately: a serving locality is unusable, or the policy or a limit changed.
     fn must_move(&self, previous: &Paced) -> bool {
         let serving = || self.spots.values().filter(|spot| spot.share() > 0.0);
-        // A restart completes drains and restarts recoveries, but must not undo a spill.
+        // A restart advances drains and restarts recoveries, but must not undo a spill.
         let resets = || !previous.may_spill() || serving().any(|spot| spot.is_draining() || spot.recovering.is_some());
         let used = |spot: &Spot<'_>| spot.share() > 0.0 || spot.target_share() > 0.0;
         (previous.restarted && resets())

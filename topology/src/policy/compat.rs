@@ -408,7 +408,7 @@ pub fn parse_extended(
     topology: Option<&Topology>,
 ) -> Result<Extended<Vec<PolicyObject>>, Diagnostics> {
     let unreadable = |field: &str| (!Extension::FIELDS.contains(&field)).then_some("");
-    let objects = document::read(file, text, topology, unreadable)?;
+    let (objects, _) = document::read(file, text, topology, unreadable)?;
     Ok(Extended::of(objects.iter().map(model::PolicyObject::released).collect(), &objects))
 }
 
@@ -416,7 +416,7 @@ pub fn parse_extended(
 pub fn parse(file: &str, text: &str, topology: Option<&Topology>) -> Result<Vec<PolicyObject>, Diagnostics> {
     let unreadable =
         |field: &str| Some(if Extension::FIELDS.contains(&field) { "; it must use `parse_extended`" } else { "" });
-    Ok(document::read(file, text, topology, unreadable)?.iter().map(model::PolicyObject::released).collect())
+    Ok(document::read(file, text, topology, unreadable)?.0.iter().map(model::PolicyObject::released).collect())
 }
 
 /// Checks that every name that `object` refers to exists in `topology`. Error positions refer to its serialized YAML.

@@ -24,7 +24,7 @@ pub use traffic::*;
 /// The policy types with all fields, which Portolan's crates use. They may change in any release.
 #[doc(hidden)]
 pub mod model {
-    pub use super::document::parse_model as parse;
+    pub use super::document::{parse_model as parse, parse_with_warnings};
     pub use super::set::{Loosened, PolicyObject, PolicySet, StoredPolicy, conflicts};
     pub use super::spec::{Effective, GATES, Gate, TrafficPolicy, TrafficPolicySpec};
     pub use super::stay_within::StayWithin;

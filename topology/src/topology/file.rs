@@ -88,6 +88,8 @@ impl FullTopology {
     pub fn parse(file: &str, text: &str) -> Result<(Self, Vec<Warning>), Diagnostics> {
         let document = document::parse_one(file, text)?;
         let mut report = document.report();
+        let network = "the cluster joins the default network, whose calls pass no gateway and get no mTLS from one";
+        document.warn_of_empty(&[("network", network)], &mut report);
         let topology =
             document.read_into(Fields::Known, &mut report).map(|file: File| Checks::new(&mut report).topology(file));
         let warnings = report.finish()?;

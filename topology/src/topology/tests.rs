@@ -342,6 +342,14 @@ fn many_errors_are_reported_in_one_run() {
 }
 
 #[test]
+fn an_empty_network_is_a_warning() {
+    let (_, warnings) =
+        Topology::parse("t", &GOOD.replacen("name: use1-b", "name: use1-b\n          network:", 1)).unwrap();
+    let found = warnings.last().unwrap().0.headline();
+    assert!(found.starts_with("t:13:11: warning: `network` is empty, so the cluster joins the default"), "{found}");
+}
+
+#[test]
 fn warnings_say_what_is_probably_not_meant() {
     check_warnings(
         "kind",

@@ -38,7 +38,7 @@ use super::observer::Observer;
 use super::planner::Planner;
 use super::plans::Plans;
 use super::ramp::Ramps;
-use super::resolve::{FIRST_ANSWER, SETTLE, lacks_policy, revision};
+use super::resolve::{FIRST_ANSWER, SETTLE, is_confined, lacks_policy, revision};
 use super::schedule;
 
 /// The interval for removing queries without subscribers and for detecting changes of the wall clock.
@@ -51,6 +51,8 @@ pub(super) struct Core {
     settled: bool,
     /// Whether answers are withheld; see [`Core::follow_policy`].
     awaits_policy: bool,
+    /// Whether the plans keep all calls in their cluster; see [`is_confined`].
+    confined: bool,
     /// The policy revision at the start.
     stored_revision: u64,
     /// The wall-clock period for which the plans have the right Drains; see [`schedule::period`].
@@ -90,6 +92,7 @@ impl Core {
             plans: Plans::new(inputs.cluster.clone()),
             seen: Seen::new(&inputs.remote),
             awaits_policy: lacks_policy(&inputs, revision(&inputs), false),
+            confined: is_confined(&inputs),
             stored_revision: revision(&inputs),
             planner: Planner::new(inputs, now),
             started: now,
@@ -100,7 +103,7 @@ impl Core {
             remembered: remembered
                 .into_iter()
                 .map(|(key, Remembered { paced, used })| {
-                    (key, Remembered { paced: paced.paced().after_restart(now).into(), used })
+                    (key, Remembered { paced: paced.paced().resumed(now).into(), used })
                 })
                 .collect(),
             last_policy: Arc::default(),

@@ -25,6 +25,7 @@ use tokio_util::sync::CancellationToken;
 use super::call::{Call, RouteTable};
 use super::core::{Core, Explanation, Listed, PlanKey, Subscription, since_epoch};
 use super::distinct::Duplicate;
+use super::drain_history::DrainHistory;
 use super::findings::{Controls, Findings};
 use super::memory::{Last, logged};
 use super::model::Inputs;
@@ -212,6 +213,12 @@ impl LiveCatalog {
     pub fn set_controls(&self, controls: Controls) {
         self.step(|core, now| core.set_controls(controls, now));
         self.asked.notify_one();
+    }
+
+    /// Replaces the times at which Drains began and ended, from which new plans join their ramps.
+    #[doc(hidden)]
+    pub fn set_drain_history(&self, history: DrainHistory) {
+        self.step(|core, _| core.set_drain_history(history));
     }
 
     /// Replaces the state of the gateways between networks, and replans the affected services.

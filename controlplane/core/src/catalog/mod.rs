@@ -15,6 +15,7 @@ mod crossing;
 #[doc(hidden)]
 pub mod details;
 mod distinct;
+mod drain_history;
 mod endpoints;
 #[doc(hidden)]
 pub mod exports;
@@ -71,6 +72,7 @@ pub mod model {
     pub use super::answer::{Served, ServedService, Warming};
     pub use super::compat::Answers;
     pub use super::core::intended;
+    pub use super::drain_history::DrainHistory;
     pub use super::endpoints::Endpoints;
     pub use super::inputs::Inputs;
     pub use super::live::Streams;

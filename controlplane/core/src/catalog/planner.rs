@@ -7,7 +7,7 @@ use std::time::Duration;
 use portolan_topology::feedback::{Feedback, Limit, Mode, Modes};
 use portolan_topology::names::{ClusterName, Locality, ServiceId, ServicePort};
 use portolan_topology::plan::{Load, Plan, Solution, full_target};
-use portolan_topology::policy::model::{Effective, PolicySet};
+use portolan_topology::policy::model::{Effective, PolicySet, StayWithin};
 use portolan_topology::policy::{Warmup, WeightedCluster};
 use portolan_topology::topology::Topology;
 
@@ -17,11 +17,12 @@ use super::call::RouteTable;
 use super::core::{PlanKey, timestamp};
 use super::crossing;
 use super::distinct::{Duplicate, has_duplicates, keep_nearest};
+use super::drain_history::DrainHistory;
 use super::findings::{AllFindings, Controls};
 use super::inputs::Inputs;
 use super::policies::Index;
 use super::ports::Reference;
-use super::resolve::port_name;
+use super::resolve::{is_confined, port_name};
 use super::served::NameScope;
 use super::standby_set::{self, StandbySet};
 use super::terminating;
@@ -100,6 +101,7 @@ pub struct Planner {
     pub(super) wall: (Duration, Duration),
     /// The routes of this cluster's clients. Only predictions read them: a subscription names the dialed service itself.
     pub(super) routes: Arc<RouteTable>,
+    pub(super) drain_history: Arc<DrainHistory>,
     /// The index of the policy in `inputs`.
     index: Arc<Index>,
 }
@@ -107,8 +109,8 @@ pub struct Planner {
 impl Planner {
     pub(super) fn new(inputs: Inputs, now: Duration) -> Self {
         let index = Arc::new(inputs.policy.as_deref().map(Index::of).unwrap_or_default());
-        let (findings, controls, arrivals) = Default::default();
-        Self { inputs, findings, controls, arrivals, wall: (now, now), routes: Arc::default(), index }
+        let (findings, controls, arrivals, drain_history) = Default::default();
+        Self { inputs, findings, controls, arrivals, wall: (now, now), routes: Arc::default(), drain_history, index }
     }
 
     /// Replaces the policy objects, and returns an index of those that changed.
@@ -154,6 +156,9 @@ impl Planner {
             Some(dialed) => self.inherited((&key.service, port), dialed, now),
         }
         .within(topology);
+        if is_confined(&self.inputs) {
+            policy.stay_within = Some(StayWithin::Cluster);
+        }
         let services = || [&key.service].into_iter().chain(dialed.map(|dialed| &dialed.service));
         // The local Service's warm-up annotation applies unless a policy sets `warmup`.
         let annotated = || self.inputs.local.services.get(&key.service)?.warmup;
@@ -239,8 +244,10 @@ impl Planner {
         let demand = assembled.view.demand.get(&key.client).copied();
         let outside = assembled.view.localities.keys().filter(|it| !policy.stays_within(&key.client, it));
         let outside = Vec::from_iter(BTreeSet::from_iter(outside.map(|it| it.cluster.as_str()))).join(", ");
-        let stay_within = policy
-            .describe_stay(&key.client)
+        let confined =
+            is_confined(&self.inputs).then(|| "calls stay in their cluster until this replica has policy".to_owned());
+        let stay_within = confined
+            .or_else(|| policy.describe_stay(&key.client))
             .map(|kept| if outside.is_empty() { kept } else { format!("{kept}; left out: {outside}") });
         Basis { modes: policy.modes, demand, loads, limits, terminating, further_regions, stay_within }
     }

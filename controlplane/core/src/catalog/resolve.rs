@@ -98,6 +98,11 @@ pub(super) fn lacks_policy(inputs: &Inputs, stored: u64, catching_up: bool) -> b
     (own == stored || catching_up) && inputs.others().any(|other| other.policy.is_some_and(|it| it.revision > own))
 }
 
+/// Whether this replica has no policy at all, while another cluster reports some. Any service may be restricted then.
+pub(super) fn is_confined(inputs: &Inputs) -> bool {
+    inputs.policy.is_none() && lacks_policy(inputs, 0, true)
+}
+
 /// Whether every other cluster has sent its complete state, or has failed.
 pub(super) fn all_reported(inputs: &Inputs) -> bool {
     inputs.topology.clusters().all(|cluster| has_reported(inputs, &cluster.name))

@@ -98,12 +98,21 @@ fn attach_all<R: AnyRule>(
     }
 }
 
-/// Also matches a Service parent that omits its group, so that the error can be reported in the route's status.
+/// The right spelling of a parent's kind that is wrong only in its letter case.
+fn miscased(parent: &ParentRef) -> Option<&'static str> {
+    let (group, kind) = (parent.object.group.as_deref().unwrap_or(GROUP), parent.object.kind.as_deref()?);
+    let is_ours = is_core(group) || [GROUP, IMPORT.0].contains(&group);
+    ["Service", IMPORT.1, "Gateway"]
+        .into_iter()
+        .find(|right| is_ours && kind != *right && kind.eq_ignore_ascii_case(right))
+}
+
+/// Also matches a Service parent that omits its group, and a misspelled kind, so that the error can be reported in the route's status.
 fn is_service(parent: &ParentRef) -> bool {
     let group = parent.object.group.as_deref().unwrap_or(GROUP);
     match parent.object.kind.as_deref() {
         Some("Service") => is_core(group) || group == GROUP,
-        Some(kind) => (group, kind) == IMPORT,
+        Some(kind) => (group, kind) == IMPORT || miscased(parent).is_some(),
         None => false,
     }
 }
@@ -112,6 +121,9 @@ fn read(route: &ObjectName, parent: &ParentRef, known: &dyn Fn(&Backend) -> Know
     let kind = parent.object.kind.as_deref().unwrap_or_default();
     let namespace = parent.object.namespace.as_deref().unwrap_or(&route.namespace);
     let name = ObjectName::new(namespace, &parent.object.name);
+    if let Some(right) = miscased(parent) {
+        return Err(unsupported(format!("unknown parent kind `{kind}`: expected `{right}`")));
+    }
     if parent.object.group.as_deref().unwrap_or(GROUP) == GROUP {
         return Err(unsupported(format!(
             "a Service parent requires an explicit `group: \"\"`: expected {{group: \"\", kind: Service, name: {}}}",

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use portolan_federation::policy::{Answers, Standing, VotersChanged, WriteError};
+use portolan_federation::policy::{Answers, Progress, Standing, VotersChanged, WriteError};
 use portolan_topology::names::ClusterName;
 use portolan_topology::topology::Topology;
 
@@ -31,7 +31,7 @@ pub fn marked(topology: &Topology) -> BTreeSet<ClusterName> {
 }
 
 /// What is wrong with this cluster's Raft member or with the voters, and the fix.
-pub fn trouble(status: &Standing, topology: &Topology) -> Option<String> {
+pub fn trouble(status: &Standing, progress: &Progress, topology: &Topology) -> Option<String> {
     if let Some(why) = &status.ended {
         return Some(WriteError::Ended { why: why.clone() }.to_string());
     }
@@ -39,9 +39,10 @@ pub fn trouble(status: &Standing, topology: &Topology) -> Option<String> {
     if marked.is_empty() {
         return None;
     }
-    if status.group.is_none() {
+    if status.group.is_none() || progress.unjoined {
+        let has = if status.group.is_none() { "has no Drains or TrafficPolicies" } else { "cannot write policy" };
         return Some(format!(
-            "this cluster has not joined a Raft group, so it has no Drains or TrafficPolicies. The leader must be able \
+            "this cluster has not joined a Raft group, so it {has}. The leader must be able \
              to reach it. A new group needs all voters ({}) running, with the same topology and no earlier group. If \
              most voters lost their data, run `portolan policy recover` against a cluster that kept its own",
             marked.join(", ")
@@ -102,7 +103,7 @@ spec:
         let (topology, _) = Topology::parse("topology.yaml", TOPOLOGY).unwrap();
         let voters = voters.iter().map(|&(cluster, answers)| Voter { cluster: cluster.to_owned(), answers });
         let status = Standing { group: group.map(str::to_owned), voters: voters.collect(), ..Standing::default() };
-        trouble(&status, &topology)
+        trouble(&status, &Progress::default(), &topology)
     }
 
     #[test]
@@ -134,7 +135,7 @@ spec:
         assert!(problem(None, &[]).unwrap().contains("has not joined a Raft group"));
         let (topology, _) = Topology::parse("topology.yaml", TOPOLOGY).unwrap();
         let broken = Standing { ended: Some("no space left".to_owned()), ..Standing::default() };
-        let message = trouble(&broken, &topology).unwrap();
+        let message = trouble(&broken, &Progress::default(), &topology).unwrap();
         assert!(
             message.contains("has stopped (no space left)") && message.ends_with("restart the control plane"),
             "{message}"

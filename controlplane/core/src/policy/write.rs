@@ -9,7 +9,7 @@ use portolan_federation::policy::Outcome;
 use portolan_federation::policy::model::{Command, PolicyChange};
 use portolan_topology::document::decode;
 use portolan_topology::names::ClusterName;
-use portolan_topology::policy::model::parse;
+use portolan_topology::policy::model::parse_with_warnings;
 use portolan_topology::policy::model::{PolicyObject, PolicySet, StoredPolicy, conflicts};
 use portolan_topology::policy::{Drain, Owner, Scope, Verified};
 use portolan_topology::view::Liveness;
@@ -74,11 +74,13 @@ impl PolicyService {
         let file = options.file.as_deref().unwrap_or("body");
         let text = decode(file, body)?;
         let topology = self.topology.borrow().clone();
-        let objects = parse(file, &text, Some(&topology))?;
+        let (objects, warnings) = parse_with_warnings(file, &text, Some(&topology))?;
         if objects.is_empty() {
             return Err(Refusal::invalid(format!("{file}: no objects found; expected a TrafficPolicy or a Drain")));
         }
-        self.write(PolicyChange::Apply(objects), options, writer).await
+        let mut written = self.write(PolicyChange::Apply(objects), options, writer).await?;
+        written.warnings.extend(warnings.iter().map(|warning| warning.0.headline().replacen("warning: ", "", 1)));
+        Ok(written)
     }
 
     /// Validates a change against the current state, and writes it.
@@ -350,6 +352,7 @@ fn conflict(key: &str, found: u64, expected: Option<u64>) -> Refusal {
 
 #[cfg(test)]
 mod tests {
+    use portolan_topology::policy::model::parse;
     use std::sync::Arc;
 
     use portolan_federation::fleet::{Build, ClusterStatus, FEATURES};

@@ -34,6 +34,7 @@ impl FailoverDemand {
 pub(super) async fn run(admin: Arc<Admin>) {
     admin.failover_demand.wanted.notified().await;
     admin.readiness.wait().await;
+    let mut before = Duration::ZERO;
     loop {
         let began = Instant::now();
         let mut all =
@@ -42,6 +43,24 @@ pub(super) async fn run(admin: Arc<Admin>) {
         all.sort_by(|a, b| b.1.total_cmp(&a.1));
         all.truncate(MAX_SERVICES);
         *admin.failover_demand.latest.lock() = all.into();
-        sleep(INTERVAL.max(PAUSE * began.elapsed())).await;
+        let took = began.elapsed();
+        sleep(pause(std::mem::replace(&mut before, took), took)).await;
+    }
+}
+
+/// The pause after two computations. One of them may have been slow only because the process stalled.
+fn pause(before: Duration, took: Duration) -> Duration {
+    INTERVAL.max(PAUSE * before.min(took))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_lasting_slowness_lengthens_the_pause() {
+        let [usual, slow, stalled] = [10, 1000, 30_000].map(Duration::from_millis);
+        assert_eq!([pause(usual, stalled), pause(stalled, usual)], [INTERVAL; 2]);
+        assert_eq!(pause(slow, slow), Duration::from_secs(60));
     }
 }

@@ -20,7 +20,7 @@ pub(super) fn router(admin: Arc<Admin>) -> Router {
 async fn show(State(admin): State<Arc<Admin>>) -> Json<Voters> {
     let status = admin.policy.raft().standing().borrow().clone();
     let topology = admin.topology.borrow().clone();
-    let trouble = trouble(&status, &topology);
+    let trouble = trouble(&status, &admin.policy.raft().progress(), &topology);
     Json(Voters { voters: status.voters, marked: marked(&topology), trouble })
 }
 

@@ -5,7 +5,7 @@ use std::future::pending;
 use std::sync::Arc;
 
 use portolan_core::catalog::LiveCatalog;
-use portolan_core::catalog::model::Streams;
+use portolan_core::catalog::model::{DrainHistory, Streams};
 use portolan_core::overrides::Overrides;
 use portolan_core::policy::PolicyService;
 use portolan_core::policy::agreement::Agreement;
@@ -182,6 +182,7 @@ impl Pipeline {
             None => source.exports.clone(),
         };
         let catalog = LiveCatalog::open(cluster.clone(), &streams, disk.clone(), clock::now);
+        follow_drain_history(federation.policy(), catalog.clone());
         let (imported, imports) = watch::channel(BTreeSet::new());
         federation.want_from(both(catalog.wanted_from(), imports));
         let (local, remote) = (source.services.clone(), federation.remote_state());
@@ -355,7 +356,22 @@ fn both(
     receiver
 }
 
-/// The policy in effect. It is `None` until this replica has joined the Raft group, unless the topology has no voters.
+/// Tells `catalog` when Drains began and ended, from its first answer on.
+fn follow_drain_history(policy: &policy::Policy, catalog: Arc<LiveCatalog>) {
+    let mut applied = policy.group_policy();
+    let update =
+        move |machine: Arc<policy::Machine>| catalog.set_drain_history(DrainHistory::of(&machine, clock::now()));
+    update(policy.machine());
+    tasks::spawn("drain history", async move {
+        while applied.changed().await.is_ok() {
+            let machine = applied.borrow().machine.clone();
+            update(machine);
+        }
+    })
+    .detach();
+}
+
+/// The policy in effect. It is `None` until this replica has that of a Raft group, unless the topology has no voters.
 fn loaded_policy(
     policy: &policy::Policy,
     mut topology: watch::Receiver<Arc<Topology>>,

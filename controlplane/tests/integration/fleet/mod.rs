@@ -12,6 +12,7 @@ mod feedback;
 mod lease;
 mod outages;
 mod overrides;
+mod policy;
 mod replicas;
 mod traffic;
 mod world;

@@ -126,12 +126,12 @@ fn without_the_raft_members_replica_policy_is_readable_and_a_write_fails_with_th
 }
 
 #[test]
-fn a_replica_cut_off_from_its_siblings_serves_on_and_catches_up() {
+fn a_replica_cut_off_from_all_others_serves_on_and_catches_up() {
     let mut fleet = Fleet::settled_with(16, &REPLICAS);
     let old = publisher(&fleet);
     let absent = *others(old).iter().find(|node| **node != "a").unwrap();
     let received = fleet.received_at(absent);
-    let hosts: Vec<_> = others(absent).into_iter().map(host_of).collect();
+    let hosts: Vec<_> = others(absent).into_iter().chain(["b", "c"]).map(host_of).collect();
     let hosts: Vec<&str> = hosts.iter().map(String::as_str).collect();
     fleet.partition(&host_of(absent), &hosts);
     // Write at the Raft member, because other clusters might reach it through the partitioned replica.

@@ -182,7 +182,7 @@ async fn a_member_that_starts_alone_serves_the_last_write_that_it_had_applied() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_voter_whose_disk_is_full_reports_it_and_is_not_counted_until_it_is_restarted() {
+async fn a_voter_whose_disk_is_full_reports_it_and_is_not_counted_until_there_is_space() {
     let mut group = Group::of(THREE);
     let nodes = group.start_all().await;
     let leader = joined(&nodes).await[0].leader.clone().unwrap();
@@ -191,16 +191,42 @@ async fn a_voter_whose_disk_is_full_reports_it_and_is_not_counted_until_it_is_re
     group.stores[name].fill(true);
     write_at_last(&nodes[other], command("meanwhile", 10)).await;
     let ended = until(&nodes[full], |standing| standing.ended.is_some()).await;
-    assert_eq!((ended.role, ended.leader), (None, None));
+    assert_eq!((ended.role, ended.leader.as_ref()), (None, None));
     assert!(matches!(nodes[full].write(command("here", 10)).await, Err(WriteError::Ended { .. })));
     until(&nodes[other], |standing| standing.reach.answering == 2).await;
 
-    group.crash(name).await;
+    tokio::time::sleep(LONG).await;
+    assert_eq!(*nodes[full].standing().borrow(), ended);
+
     group.stores[name].fill(false);
-    let restarted = group.start(name).await;
-    let mut set = restarted.set();
-    timeout(LONG, set.wait_for(|set| set.objects.contains_key("Drain/meanwhile"))).await.unwrap().unwrap();
+    has(&nodes[full], "Drain/meanwhile").await;
     until(&nodes[other], |standing| standing.reach.answering == 3).await;
+    write_at_last(&nodes[full], command("here", 10)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_stays_stopped_after_another_disk_error_or_if_it_has_lost_state() {
+    for is_full in [false, true] {
+        let (group, nodes, leader) = three().await;
+        write_at_last(&nodes[3], command("first", 10)).await;
+        let store = &group.stores["d"];
+        if is_full {
+            store.fill(true)
+        } else {
+            store.fail_after(Some(0))
+        }
+        write_at_last(&nodes[leader], command("second", 10)).await;
+        until(&nodes[3], |standing| standing.ended.is_some()).await;
+        store.fill(false);
+        store.fail_after(None);
+        if is_full {
+            let entries = store.range(b"log/", b"log0").unwrap().into_iter().map(|(key, _)| (key, None));
+            store.apply(entries.collect()).and_then(|()| store.flush()).unwrap();
+        }
+        tokio::time::sleep(LONG).await;
+        let why = nodes[3].standing().borrow().ended.clone().unwrap();
+        assert!(why.contains(if is_full { "has lost acknowledged entries" } else { "has died" }), "{why}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -119,6 +119,11 @@ impl Store for CrashStore {
         *self.watermark.lock() = (!self.flush_does_nothing).then(|| value.to_vec());
         Ok(())
     }
+
+    fn reopen(&self) -> io::Result<()> {
+        self.crash();
+        self.flush()
+    }
 }
 
 struct OnCrashStore;

@@ -364,6 +364,27 @@ fn a_restart_finds_drains_complete_and_ramps_at_their_floor() {
 }
 
 #[test]
+fn a_restart_on_the_same_clock_continues_a_drain_and_its_restoration() {
+    let (mut restarted, mut steady) = (Run::new(World::new()), Run::new(World::new()));
+    for is_drained in [true, false] {
+        for run in [&mut restarted, &mut steady] {
+            if is_drained {
+                run.world.drain("zone=us-east-1a", 100);
+            } else {
+                run.world.policy.drains.clear()
+            }
+            run.pace();
+            run.wait(12.0);
+        }
+        restarted.paced = restarted.paced.map(|paced| paced.resumed(restarted.now));
+        restarted.pace();
+        assert_eq!(restarted.plan(), steady.plan());
+        assert_eq!(steady.plan().priorities[0].len(), 2);
+        [&mut restarted, &mut steady].into_iter().for_each(|run| run.wait(600.0));
+    }
+}
+
+#[test]
 fn a_recovery_that_others_saw_ramps_alike_on_a_first_plan() {
     let mut world = World::new();
     let facts = world.view.localities.get_mut(&super::world::locality(ZONE)).unwrap();

@@ -14,7 +14,7 @@ use serde::de::IgnoredAny;
 
 pub use super::compat::{check_against, parse, parse_extended};
 use super::model::{GATES, PolicyObject};
-use crate::diagnostic::{Diagnostics, Report, Span, one_of};
+use crate::diagnostic::{Diagnostics, Report, Span, Warning, one_of};
 use crate::document::{self, Document, Fields, Spanned};
 use crate::names::{check_label, check_subdomain};
 use crate::topology::{API_VERSION, Topology};
@@ -23,24 +23,36 @@ use crate::topology::{API_VERSION, Topology};
 /// zones and clusters that they name must exist in it.
 #[doc(hidden)]
 pub fn parse_model(file: &str, text: &str, topology: Option<&Topology>) -> Result<Vec<PolicyObject>, Diagnostics> {
+    Ok(parse_with_warnings(file, text, topology)?.0)
+}
+
+/// Like [`parse_model`], with what is valid but probably not meant.
+#[doc(hidden)]
+pub fn parse_with_warnings(file: &str, text: &str, topology: Option<&Topology>) -> Parsed {
     read(file, text, topology, |_| None)
 }
+
+type Parsed = Result<(Vec<PolicyObject>, Vec<Warning>), Diagnostics>;
+
+/// The fields whose absence lifts a limit.
+const LIMITS: [(&str, &str); 4] = [
+    ("stayWithin", "it restricts nothing"),
+    ("allowedRegions", "it restricts nothing"),
+    ("services", "every service is drained"),
+    ("endTime", "the drain lasts until it is deleted"),
+];
 
 /// Returns the end of the error message if the caller's types cannot hold a field.
 type Unreadable = fn(&str) -> Option<&'static str>;
 
-pub(super) fn read(
-    file: &str,
-    text: &str,
-    topology: Option<&Topology>,
-    unreadable: Unreadable,
-) -> Result<Vec<PolicyObject>, Diagnostics> {
+pub(super) fn read(file: &str, text: &str, topology: Option<&Topology>, unreadable: Unreadable) -> Parsed {
     let documents: Vec<_> = document::parse(file, text)?.into_iter().flat_map(Document::items).collect();
-    let mut objects = Vec::new();
+    let (mut objects, mut warnings) = (Vec::new(), Vec::new());
     let mut refused: Option<Diagnostics> = None;
     let mut keys = BTreeSet::new();
     for document in &documents {
         let mut report = document.report();
+        document.warn_of_empty(&LIMITS, &mut report);
         let object = Checks { report: &mut report, topology, unreadable }.object(document);
         if let Some(object) = &object
             && !keys.insert(object.key())
@@ -48,7 +60,10 @@ pub(super) fn read(
             report.error(document.span(), format!("duplicate object {}", object.key()));
         }
         match (report.finish(), object) {
-            (Ok(_), Some(object)) => objects.push(object),
+            (Ok(found), Some(object)) => {
+                objects.push(object);
+                warnings.extend(found);
+            }
             (Ok(_), None) => return Err(document.refuse("the object could not be read")),
             (Err(errors), _) => match &mut refused {
                 Some(refused) => refused.append(errors),
@@ -58,7 +73,7 @@ pub(super) fn read(
     }
     match refused {
         Some(refused) => Err(refused),
-        None => Ok(objects),
+        None => Ok((objects, warnings)),
     }
 }
 

@@ -26,6 +26,24 @@ fn policy(spec: &str) -> String {
     )
 }
 
+#[test]
+fn an_empty_value_that_lifts_a_limit_is_a_warning() {
+    let warnings = |text: String| {
+        let (_, warnings) = parse_with_warnings("p", &text, None).unwrap();
+        Vec::from_iter(warnings.iter().map(|it| it.0.headline().replace("; set or remove it", "")))
+    };
+    assert_eq!(
+        warnings(policy("  stayWithin:\n  locality: {allowedRegions: null}\n  timeout:")),
+        [
+            "p:6:3: warning: `stayWithin` is empty, so it restricts nothing",
+            "p:7:14: warning: `allowedRegions` is empty, so it restricts nothing"
+        ]
+    );
+    let found = warnings(drain("{scope: {region: us-east}, reason: test, services: , endTime: }"));
+    assert!(found[0].ends_with("every service is drained") && found[1].ends_with("until it is deleted"), "{found:?}");
+    assert_eq!(warnings(policy("  stayWithin: Region")), [""; 0]);
+}
+
 /// A Drain with `spec` as its spec, on line 4.
 fn drain(spec: &str) -> String {
     format!("apiVersion: portolan.dev/v1alpha1\nkind: Drain\nmetadata: {{name: d}}\nspec: {{{spec}}}\n")

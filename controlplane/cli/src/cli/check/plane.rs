@@ -84,6 +84,13 @@ fn source(status: &Status) -> Finding {
 
 fn policy(status: &Status) -> Finding {
     let policy = &status.policy;
+    if let Some(member) = status.nodes.iter().find(|node| node.seat && !node.reachable) {
+        return Finding::bad(
+            "policy",
+            format!("read-only here: the Raft member, replica {}, is unreachable", member.name),
+            "bring that replica back. Meanwhile write policy through another cluster; this one fetches it from the voters",
+        );
+    }
     match (&policy.group, &policy.leader) {
         (_, Some(leader)) => {
             let seen =
@@ -99,6 +106,12 @@ fn policy(status: &Status) -> Finding {
             "the Raft group has not formed yet",
             "it forms once all voters in the topology run with the same topology file; policy requires at least one \
              voter",
+        ),
+        // Its member has stopped or has not joined, so it knows nothing about a quorum.
+        (Some(_), None) if policy.voters == 0 => Finding::bad(
+            "policy",
+            "read-only here: this cluster's Raft member is not part of the group",
+            policy.trouble.as_deref().unwrap_or("see the control plane's log"),
         ),
         (Some(_), None) => Finding::bad(
             "policy",

@@ -11,10 +11,11 @@ use portolan_topology::view::Liveness;
 
 use super::Core;
 use crate::catalog::backlog::Priority;
+use crate::catalog::drain_history::DrainHistory;
 use crate::catalog::findings::{Controls, Findings};
 use crate::catalog::inputs::{Inputs, RemoteChange};
 use crate::catalog::planner::Planner;
-use crate::catalog::resolve::lacks_policy;
+use crate::catalog::resolve::{is_confined, lacks_policy};
 use crate::catalog::schedule;
 use crate::networks::Networks;
 
@@ -59,15 +60,22 @@ impl Core {
         self.follow_policy(now);
     }
 
+    /// No plan that is being served depends on it.
+    pub(in crate::catalog) fn set_drain_history(&mut self, history: DrainHistory) {
+        self.planner.drain_history = Arc::new(history);
+    }
+
     /// A replica that starts with outdated policy, or none, must not serve plans that break the current restrictions, so it
     /// withholds them until it has caught up. That needs other control planes, so the wait has a deadline.
     pub(super) fn follow_policy(&mut self, now: Duration) {
         let lacks = lacks_policy(self.inputs(), self.stored_revision, self.awaits_policy);
-        let awaits = lacks && now < self.policy_deadline();
+        let (awaits, confined) = (lacks && now < self.policy_deadline(), is_confined(self.inputs()));
         if self.awaits_policy && lacks && !awaits {
-            tracing::warn!("policy has not arrived in time; serving without its restrictions until it does");
+            let meanwhile = if confined { "calls stay in their cluster" } else { "the stored policy applies" };
+            tracing::warn!("the current policy has not arrived in time; {meanwhile} until it does");
         }
-        if std::mem::replace(&mut self.awaits_policy, awaits) != awaits {
+        if (self.awaits_policy, self.confined) != (awaits, confined) {
+            (self.awaits_policy, self.confined) = (awaits, confined);
             self.queue_all(|_| true, now);
         }
     }

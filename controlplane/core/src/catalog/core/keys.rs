@@ -35,9 +35,9 @@ pub(in crate::catalog) struct Key {
     #[serde(flatten)]
     pub(in crate::catalog) plan: PlanKey,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) via: Option<Via>,
+    pub(in crate::catalog) via: Option<Via>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) pod_cluster: Option<ClusterName>,
+    pub(in crate::catalog) pod_cluster: Option<ClusterName>,
 }
 
 impl Key {

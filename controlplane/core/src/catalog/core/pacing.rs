@@ -21,8 +21,7 @@ use crate::catalog::resolve::{FIRST_ANSWER, SETTLE, all_reported};
 use crate::catalog::served::NameScope;
 use crate::catalog::standby_set::{self, StandbySet};
 
-/// After this long without subscribers, a plan resumes as it does after a restart. This exceeds the default ramp
-/// durations, so a ramp that began in the meantime counts as complete.
+/// After this long without subscribers, a plan resumes as it does after a restart.
 const UNWATCHED: Duration = Duration::from_secs(600);
 
 /// A plan's saved ramp state, and when it last had a subscriber.
@@ -36,7 +35,7 @@ impl Remembered {
     /// The ramp state to resume from when the plan gets a subscriber again.
     fn resumed(&self, now: Duration) -> Paced {
         let paced = self.paced.paced();
-        if now.saturating_sub(self.used) < UNWATCHED { paced } else { paced.after_restart(now) }
+        if now.saturating_sub(self.used) < UNWATCHED { paced } else { paced.resumed(now) }
     }
 }
 
@@ -70,7 +69,11 @@ impl Core {
         let before = self.plans.get(key).filter(|planned| !planned.unanswered);
         let previous = match before {
             Some(planned) => Some(planned.paced.paced()),
-            None => self.remembered.get(key).map(|remembered| remembered.resumed(now)),
+            None => {
+                let remembered = self.remembered.get(key);
+                let replayed = self.planner.replay_drains(key, prepared, remembered.map(|it| it.used), now);
+                replayed.or_else(|| remembered.map(|remembered| remembered.resumed(now)))
+            }
         };
         let (paced, due_in) = pace_with(previous.as_ref(), wanted, &assembled.view, policy, feedback, now);
         let in_use = paced.plan.priorities.iter().flatten().filter(|entry| entry.share > 0.0);

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
+use std::time::Duration;
 
 use futures::stream::FuturesUnordered;
 use futures::task::AtomicWaker;
@@ -17,7 +18,7 @@ use http::Extensions;
 use portolan_federation::net::Stream;
 use portolan_federation::tls::{Accepted, KEEPALIVE, KEEPALIVE_TIMEOUT};
 use tokio::task::coop::unconstrained;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::Code;
 use tonic::transport::server::Connected;
@@ -43,6 +44,9 @@ const MAX_HEADERS: u32 = 16 << 10;
 const ROUNDS: usize = 4;
 /// How many calls may run in one turn.
 pub(super) const CALLS_A_TURN: usize = 256;
+
+/// A connection is closed after a whole period of this length without a call, so that leaked ones free their descriptors.
+pub(super) const IDLE: Duration = Duration::from_secs(120);
 
 /// Why a connection ended before its client closed it.
 #[derive(Debug, thiserror::Error)]
@@ -82,6 +86,7 @@ async fn run<T: Stream + Connected>(
     let mut calls = FuturesUnordered::new();
     let mut silent = pin!(falls_silent(http2.ping_pong().expect("nobody has taken it")));
     let mut closing = pin!(shutdown.cancelled().fuse());
+    let (mut period, mut is_used) = (pin!(sleep(IDLE)), false);
     let task = Arc::new(AtomicWaker::new());
     let wakeups = [(); 3].map(|()| Wakeup::new(&task));
     let [of_frames, of_calls, of_end] = &wakeups;
@@ -97,6 +102,7 @@ async fn run<T: Stream + Connected>(
                     request.extensions_mut().extend(peer.clone());
                     calls.push(within_turn(call::begin(port, request, respond), &left));
                     of_calls.wake();
+                    is_used = true;
                 }
             }
             if let Some(cx) = &mut of_calls.take() {
@@ -116,7 +122,12 @@ async fn run<T: Stream + Connected>(
             if silent.as_mut().poll(cx).is_ready() {
                 return Poll::Ready(Err(Broken::Silent));
             }
-            if closing.as_mut().poll(cx).is_ready() {
+            let mut is_idle = false;
+            while period.as_mut().poll(cx).is_ready() {
+                is_idle = !std::mem::replace(&mut is_used, !calls.is_empty());
+                period.as_mut().reset(Instant::now() + IDLE);
+            }
+            if closing.as_mut().poll(cx).is_ready() || is_idle {
                 http2.graceful_shutdown();
                 of_frames.wake();
             }

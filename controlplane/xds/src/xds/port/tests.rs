@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 use tonic_health::ServingStatus;
 use tonic_health::server::{HealthReporter, health_reporter};
 
-use super::connection::{CALLS_A_TURN, MAX_STREAMS};
+use super::connection::{CALLS_A_TURN, IDLE, MAX_STREAMS};
 use super::messages::Messages;
 use super::*;
 
@@ -130,14 +130,28 @@ async fn a_client_may_ping_every_second_with_or_without_a_call() {
     let mut pings = connection.ping_pong().unwrap();
     tokio::spawn(connection);
     let mut calls = Vec::new();
-    for _ in 0..2 {
-        for _ in 0..600 {
+    for seconds in [IDLE.as_secs() - 1, 600] {
+        for _ in 0..seconds {
             sleep(Duration::from_secs(1)).await;
             pings.ping(h2::Ping::opaque()).await.unwrap();
         }
         calls.push(call(&client, "Watch", EMPTY, true).0.await.unwrap());
     }
     assert!(!served.task.is_finished());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_connection_without_calls_is_closed() {
+    let (_served, io) = serve();
+    let (client, connection) = h2::client::handshake(io).await.unwrap();
+    let connection = tokio::spawn(connection);
+    let watch = call(&client, "Watch", EMPTY, true).0.await.unwrap();
+    sleep(IDLE * 5 / 2).await;
+    drop(watch);
+    sleep(IDLE).await;
+    assert!(!connection.is_finished());
+    sleep(IDLE).await;
+    assert!(connection.is_finished());
 }
 
 #[tokio::test(start_paused = true)]

@@ -125,6 +125,16 @@ fn unsupported_and_proxy_only_features_are_reported() {
             "ResolvedRefs BackendNotFound: Service shop/gone with port 1 not found",
         ),
         (
+            "[{group: '', kind: service, name: checkout}]",
+            format!("rules: [{{{backend}}}]"),
+            "Accepted UnsupportedValue: unknown parent kind `service`: expected `Service`",
+        ),
+        (
+            "[{kind: gateway, name: edge}]",
+            format!("rules: [{{{backend}}}]"),
+            "Accepted UnsupportedValue: unknown parent kind `gateway`: expected `Gateway`",
+        ),
+        (
             "[{group: '', kind: Service, name: gone}]",
             format!("rules: [{{{backend}}}]"),
             "Accepted NoMatchingParent: Service shop/gone not found",
