@@ -8,6 +8,8 @@ pub mod catalog;
 pub mod fixtures;
 pub mod gateway;
 #[doc(hidden)]
+pub mod incidents;
+#[doc(hidden)]
 pub mod measurement;
 #[doc(hidden)]
 pub mod networks;

@@ -1,6 +1,6 @@
 //! While a Drain is in effect, every cluster gossips what its clients still send to the scope.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +10,8 @@ use portolan_core::measurement::{Measurement, Measurements, Subject};
 use portolan_federation::Federation;
 use portolan_federation::clock;
 use portolan_topology::names::{ClusterName, NodeName};
+use portolan_topology::policy::Scope;
+use portolan_topology::topology::Topology;
 use portolan_xds::lrs::drains::DrainMeter;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -39,6 +41,13 @@ impl Summary for Measurement {
     }
 }
 
+/// Whether calls to `scope` can be told from others. Endpoints in a zone that the topology lacks are called without one.
+fn is_placed(scope: &Scope, topology: &Topology) -> bool {
+    let localities =
+        topology.clusters().flat_map(|it| it.zones.iter().map(|zone| topology.locality(&it.name, Some(zone))));
+    !matches!(scope, Scope::Zone(_)) || localities.flatten().any(|locality| scope.contains(&locality))
+}
+
 /// `last_run` is a time at which this replica ran before. Its clients then keep calling by their old plans until they
 /// reconnect, and their backoff may be as long as the outage.
 pub(crate) async fn run(
@@ -63,8 +72,16 @@ pub(crate) async fn run(
         for payload in shared.topic(REPORTERS).filter_map(|(_, entries)| entries.get(REPORTERS)) {
             reporters.extend(payload.as_chunks::<8>().0.iter().copied().map(u64::from_be_bytes));
         }
-        let mut measured = meter.measure(&federation.full_topology(), &cluster, subjects, &reporters);
-        measured.values_mut().for_each(|it| it.provisional |= Instant::now() < reconnected);
+        let topology = federation.full_topology();
+        let unknown = subjects.iter().filter(|(_, it)| !is_placed(&it.scope, &topology));
+        let unknown: BTreeMap<_, _> = unknown.map(|(key, it)| (key.clone(), it.scope.clone())).collect();
+        let mut measured = meter.measure(&topology, &cluster, subjects, &reporters);
+        for (key, measurement) in &mut measured {
+            measurement.provisional |= Instant::now() < reconnected;
+            if let Some(scope) = unknown.get(key) {
+                measurement.unmeasured.add(format!("the topology of {cluster} lacks {scope}, so it cannot avoid it"));
+            }
+        }
         slot.send_replace(Arc::new(summaries.exchange(measured)));
         sleep(INTERVAL).await;
     }

@@ -22,7 +22,11 @@ const FULL: usize = 2;
 const MAX_REQUESTS: u32 = 4_321;
 
 pub(super) fn checks() -> Vec<Check<Lab>> {
-    vec![Check::lasting("full disk: a restarted control plane serves its stored policy", 4 * PATIENCE, restart)]
+    vec![Check::lasting(
+        "full disk: policy is served, and the member resumes once there is space",
+        6 * PATIENCE,
+        restart,
+    )]
 }
 
 async fn restart(lab: Lab) -> anyhow::Result<()> {
@@ -77,11 +81,23 @@ async fn restart(lab: Lab) -> anyhow::Result<()> {
     report(&format!("a write on the full disk: {refusal:#}"));
     ensure!(refusal.to_string().contains("space"), "the refusal does not say that the disk is out of space");
 
-    std::fs::remove_file(ballast)?;
-    planes.kill(&[FULL]).await?;
-    planes.start(&[FULL]).await?;
+    std::fs::remove_file(&ballast)?;
     planes.barrier(&[FULL, 0, 1]).await?;
     ensure!(!planes.admin(FULL).has(&refused.keys()[0]).await?, "the refused write was applied");
+
+    // This time the database is open when the write fails, and the process is not restarted.
+    fill(&ballast)?;
+    let again = Batch::large("again", 1_200_000)?;
+    acknowledged.push((again.clone(), planes.admin(planes.leader(0).await?).apply(&again).await?));
+    eventually("the status reports the full disk again", PATIENCE, is_reported).await?;
+    let key = &again.keys()[0];
+    eventually("the write is fetched", PATIENCE, || async { Ok(planes.admin(FULL).has(key).await?.then_some(())) })
+        .await?;
+    std::fs::remove_file(ballast)?;
+    planes.barrier(&[FULL, 0, 1]).await?;
+    planes.kill(&VOTERS).await?;
+    planes.start(&VOTERS).await?;
+    planes.barrier(&VOTERS).await?;
     policies::verify(planes.admin(FULL), &acknowledged).await.context("after freeing space")
 }
 

@@ -19,6 +19,7 @@ use super::drain::problem::Problem;
 use super::drain::reach::{stranded, unknown_services};
 use super::{PolicyService, Refusal, status};
 use crate::catalog::model::Inputs;
+use crate::incidents;
 
 /// The largest change, as JSON. Version 0.1.0 receives it in one message, and gRPC accepts 4 MB.
 const LARGEST_CHANGE: usize = 2 << 20;
@@ -211,6 +212,12 @@ impl PolicyService {
         for drain in drains(objects) {
             let unknown = unknown_services(&inputs, &drain.spec);
             warnings.extend(unknown.iter().map(|service| format!("no cluster has a service {service}")));
+            let is_left = |name: &ClusterName| match &drain.spec.scope {
+                Scope::Region(region) => inputs.topology.cluster(name).is_some_and(|it| it.region == *region),
+                scope => *scope == Scope::Cluster(name.clone()),
+            };
+            let doubts = incidents::doubts(self.federation.exchange(), &inputs);
+            warnings.extend(doubts.filter(|(cluster, _)| !is_left(cluster)).map(|(_, doubt)| doubt));
         }
         Ok(warnings)
     }

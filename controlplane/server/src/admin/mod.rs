@@ -11,6 +11,7 @@ mod drill;
 mod events;
 mod failover_demand;
 mod health;
+mod incidents;
 #[doc(hidden)]
 pub mod liveness;
 mod loads;
@@ -100,10 +101,11 @@ pub(crate) struct Admin {
 }
 
 /// Starts the tasks that prepare what the routes report.
-pub(crate) fn start_tasks(admin: &Arc<Admin>, shutdown: &CancellationToken) -> [AbortOnDropHandle<()>; 2] {
+pub(crate) fn start_tasks(admin: &Arc<Admin>, shutdown: &CancellationToken) -> [AbortOnDropHandle<()>; 3] {
     let until_shutdown = |task| shutdown.clone().run_until_cancelled_owned(task).map(drop);
     [
         tasks::spawn("dashboard recorder", until_shutdown(dashboard::record(admin.clone()).boxed())),
+        tasks::spawn("incidents", until_shutdown(incidents::run(admin.clone()).boxed())),
         // In a very large federation a pass can outlast the limit for stalls, but it blocks no other task.
         tasks::spawn_file_reader("failover demand", until_shutdown(failover_demand::run(admin.clone()).boxed())),
     ]

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use jiff::Timestamp;
 use portolan_core::catalog::Duplicate;
 use portolan_core::gateway::conditions::{GatewayStatus, Trouble};
+pub use portolan_core::incidents::Incident;
 use portolan_core::overrides::LocalOverride;
 use portolan_federation::model::NodeShown;
 use portolan_federation::policy::Voter;
@@ -122,6 +123,9 @@ pub struct Extension {
     /// What an operator must fix, errors first. Only `status` has them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<Problem>,
+    /// The most severe incidents of each other cluster that is fresh. Only `status` has them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub incidents: Vec<Incident>,
 }
 
 /// A condition that an operator must fix. It is listed until it is resolved.

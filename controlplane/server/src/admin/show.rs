@@ -52,6 +52,7 @@ impl Admin {
         let inputs = self.catalog.snapshot();
         let mut extension = Extension { tunnels: self.federation.tunnels(), ..self.extension(&inputs) };
         extension.problems = self.problems(&inputs, &extension.overrides);
+        extension.incidents = portolan_core::incidents::elsewhere(self.federation.exchange(), &inputs);
         let policy_status = self.federation.policy().standing().borrow().clone();
         let mut source = self.source_status.borrow().as_ref().clone();
         for (kind, why) in self.forbidden.kinds().borrow().iter() {

@@ -12,6 +12,7 @@ use axum::response::IntoResponse;
 use axum::routing::get;
 use portolan_core::catalog::what_if::model::LostDemand;
 use portolan_core::catalog::what_if::{Context, Error, Question};
+use portolan_core::incidents;
 use portolan_core::policy::Refusal;
 use portolan_core::policy::refusal::Class;
 use portolan_topology::document::MAX_BYTES;
@@ -105,7 +106,8 @@ impl Admin {
         }
         let context = self.what_if_context();
         let mut prediction = self.catalog.what_if(&question, &context, || cancel.is_cancelled()).map_err(refusal)?;
-        prediction.assumptions.extend(notes);
+        let doubts = self.catalog.with_inputs(|inputs| incidents::doubts(self.federation.exchange(), inputs));
+        prediction.assumptions.extend(notes.into_iter().chain(doubts.map(|(_, doubt)| format!("Cluster {doubt}."))));
         serde_json::to_vec(&prediction).map_err(Refusal::invalid)
     }
 

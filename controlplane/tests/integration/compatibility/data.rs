@@ -113,11 +113,6 @@ async fn plans_are_read_and_written_back() {
         let (written, mut expected) = (fixture.json("voter/records/plans"), recorded);
         expected["plans"][0]["paced"]["restarted"] = json!(true);
         expected["plans"][0]["paced"]["moved"] = written["plans"][0]["paced"]["moved"].clone();
-        // A restart also restarts a drain's ramp from its current value.
-        if let Some(ramp) = expected.pointer_mut("/plans/0/paced/histories/0/draining/ramp") {
-            ramp["since"] = written["plans"][0]["paced"]["moved"].clone();
-            ramp["over"] = json!(Duration::ZERO);
-        }
         // 0.1.0 ignores these two fields.
         expected["plans"][0]["watched"] = json!(false);
         expected["saved"] = written["saved"].clone();

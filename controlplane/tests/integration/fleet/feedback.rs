@@ -103,6 +103,11 @@ fn failing_calls_move_the_plan_of_their_port_alone_and_status_reports_why() {
 fn the_recording_of_a_troubled_port_replays_to_the_same_decisions() {
     let (mut fleet, caller) = healthy(47);
     caller.fail("us", 0.5);
+    fleet.pass(seconds(20));
+    assert_eq!(caller.share("us"), 1.0, "the default leaves only outages");
+    let notes = fleet.get("a", EXPLAIN);
+    assert_eq!((&notes["modes"]["outagesOnly"], &notes["paths"][0]["enforced"]), (&json!(true), &json!(false)));
+    apply(&mut fleet, "pathHealth: Enforce");
     leaves(&mut fleet, &caller);
     let recording = fleet.get("a", "/api/v1/recordings/checkout.shop").to_string();
     let decisions = replay(&recording).unwrap();

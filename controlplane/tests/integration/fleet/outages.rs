@@ -37,6 +37,23 @@ fn errors_that_rise_and_a_missing_name_are_reported_by_every_replica() {
 }
 
 #[test]
+fn every_replica_of_another_cluster_names_an_outage_while_it_lasts() {
+    let mut fleet = Fleet::unwatched(3, &REPLICAS);
+    let caller = fleet.call("b", "checkout.shop:8080");
+    fleet.pass(Duration::from_secs(35));
+    for (fraction, expected) in [(1.0, &["b errors_rising"][..]), (0.0, &[])] {
+        ["us", "eu", "ap"].into_iter().for_each(|region| caller.fail(region, fraction));
+        fleet.pass(Duration::from_secs(15));
+        all_report(&mut fleet, &[]);
+        for replica in REPLICAS {
+            let status = fleet.get(replica, "/api/v1/status");
+            let name = |it: &serde_json::Value| ["cluster", "kind"].map(|key| it[key].as_str().unwrap()).join(" ");
+            assert_eq!(Vec::from_iter(status["incidents"].as_array().into_iter().flatten().map(name)), expected);
+        }
+    }
+}
+
+#[test]
 fn the_errors_of_a_canary_are_an_outage_and_move_nothing() {
     let mut fleet = Fleet::unwatched(2, &["a"]);
     let stable = fleet.call("a", "checkout.shop:8080");

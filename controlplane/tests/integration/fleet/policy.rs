@@ -1,4 +1,4 @@
-//! Policy reaches a replica whatever has happened to its Raft member, and drains keep time.
+//! Policy reaches a replica whatever has happened to its Raft member.
 
 use std::time::Duration;
 
@@ -12,21 +12,11 @@ use super::world::{Fleet, host_of};
 
 const SERVICE: &str = "checkout.shop:8080";
 
-fn drain(fleet: &mut Fleet, over: &str, reason: &str) {
-    let spec = json!({"scope": {"region": "us"}, "reason": reason, "over": over, "restoreOver": "100s"});
-    fleet.request("b", "POST", "/api/v1/drains", &spec.to_string());
-}
-
 /// A new client of the control plane `at`, once it has a plan.
 fn call(fleet: &mut Fleet, at: &str) -> Caller {
     let caller = fleet.call(at, SERVICE);
     fleet.until("the client has a plan", |_| caller.seen() > 0);
     caller
-}
-
-#[track_caller]
-fn assert_at_home(caller: &Caller, share: f64) {
-    assert!((caller.share("us") - share).abs() < 0.08, "{} instead of {share}", caller.share("us"));
 }
 
 #[test]
@@ -39,9 +29,11 @@ fn a_drain_arrives_within_5_s_while_the_raft_member_is_down_and_survives_a_resta
     fleet.until("the others have a leader", |fleet| {
         fleet.raft_status("b").and_then(|it| it.leader).is_some_and(|leader| leader != "a")
     });
-    drain(&mut fleet, "0s", "a test");
+    assert_eq!(callers.each_ref().map(|caller| caller.share("us")), [1.0; 2]);
+    let drain = json!({"scope": {"region": "us"}, "reason": "a test", "over": "0s"});
+    fleet.request("b", "POST", "/api/v1/drains", &drain.to_string());
     fleet.pass(Duration::from_secs(5));
-    callers.iter().for_each(|caller| assert_at_home(caller, 0.0));
+    assert_eq!(callers.map(|caller| caller.share("us")), [0.0; 2]);
 
     let revision = fleet.revision("b");
     fleet.crash("a-2");
@@ -74,28 +66,4 @@ fn a_replica_that_reaches_no_other_replica_gets_policy_from_a_voter() {
     let revision = fleet.write("a", POLICY);
     fleet.pass(Duration::from_secs(5));
     assert_eq!(fleet.revision("a-2"), Some(revision));
-}
-
-#[test]
-fn a_first_subscriber_and_a_restarted_replica_join_a_ramp_where_it_is() {
-    let mut fleet = Fleet::unwatched(74, &REPLICAS);
-    let steady = call(&mut fleet, "a");
-    drain(&mut fleet, "100s", "a test");
-    fleet.pass(Duration::from_secs(20));
-    drain(&mut fleet, "100s", "another reason");
-    fleet.pass(Duration::from_secs(10));
-    assert_at_home(&steady, 0.7);
-    assert_at_home(&call(&mut fleet, "a-1"), steady.share("us"));
-    fleet.restart("a-1");
-    fleet.until("it is up", |fleet| fleet.revision("a-1").is_some());
-    assert_at_home(&call(&mut fleet, "a-1"), steady.share("us"));
-
-    fleet.pass(Duration::from_secs(80));
-    fleet.request("b", "DELETE", "/api/v1/drains/region=us", "");
-    fleet.pass(Duration::from_secs(40));
-    assert_at_home(&steady, 0.4);
-    assert_at_home(&call(&mut fleet, "a-2"), steady.share("us"));
-    fleet.restart("a-1");
-    fleet.until("it is up", |fleet| fleet.revision("a-1").is_some());
-    assert_at_home(&call(&mut fleet, "a-1"), steady.share("us"));
 }

@@ -39,7 +39,7 @@ fn an_empty_value_that_lifts_a_limit_is_a_warning() {
             "p:7:14: warning: `allowedRegions` is empty, so it restricts nothing"
         ]
     );
-    let found = warnings(drain("{scope: {region: us-east}, reason: test, services: , endTime: }"));
+    let found = warnings(drain("scope: {region: us-east}, reason: test, services: , endTime: "));
     assert!(found[0].ends_with("every service is drained") && found[1].ends_with("until it is deleted"), "{found:?}");
     assert_eq!(warnings(policy("  stayWithin: Region")), [""; 0]);
 }

@@ -57,6 +57,9 @@ pub(super) struct Check {
     /// Treat warnings (!) as failures
     #[arg(long)]
     strict: bool,
+    /// Also fail on the incidents that other clusters report, which are otherwise warnings
+    #[arg(long)]
+    all_clusters: bool,
     #[command(flatten)]
     at: At,
 }
@@ -67,6 +70,8 @@ struct Report {
     findings: Vec<Finding>,
     /// Whether Portolan's CRDs are installed and the check for a config cluster has yet to run.
     defined: bool,
+    /// Whether other clusters' incidents are failures.
+    all_clusters: bool,
     clocks: Vec<(String, Option<SignedDuration>)>,
 }
 
@@ -84,7 +89,7 @@ impl Check {
     }
 
     async fn look(&self) -> Result<Vec<Finding>, Failure> {
-        let mut report = Report::default();
+        let mut report = Report { all_clusters: self.all_clusters, ..Report::default() };
         let topology = self.read_topology(&mut report)?;
         let credentials = self.credentials()?;
         if self.is_kubernetes() {
@@ -237,6 +242,7 @@ impl Report {
                 }
                 self.findings.extend(plane::evaluate(&status, topology));
                 self.add_new(extension.problems.into_iter().map(plane::problem).collect());
+                self.add_new(extension.incidents.iter().map(|it| plane::incident(it, self.all_clusters)).collect());
                 // Older versions have neither this route nor the hardening settings.
                 if let Ok(security) = at.read("/api/v1/security").await {
                     self.add_new(hardening::of_control_plane(&security));

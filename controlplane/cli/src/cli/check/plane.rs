@@ -1,7 +1,7 @@
 //! Evaluates the status of a running control plane. Pure.
 
-use portolan_server::admin::model::{Problem, Severity, Status};
-use portolan_server::admin::words::age;
+use portolan_server::admin::model::{Incident, Problem, Severity, Status};
+use portolan_server::admin::words::{self, age};
 use portolan_topology::topology::Topology;
 use portolan_topology::view::Liveness;
 
@@ -47,6 +47,11 @@ pub(super) fn problem(Problem { kind, severity, message, fix, .. }: Problem) -> 
         Severity::Error => Finding::bad("problem", seen, fix),
         _ => Finding::warning("problem", seen, fix),
     }
+}
+
+pub(super) fn incident(incident: &Incident, fails: bool) -> Finding {
+    let (seen, next) = (words::status::incident(incident), format!("run portolan status against {}", incident.cluster));
+    if fails { Finding::bad("incident", seen, next) } else { Finding::warning("incident", seen, next) }
 }
 
 fn version(status: &Status) -> Finding {

@@ -106,6 +106,20 @@ fn a_new_replica_waits_for_policy_that_others_have_but_not_forever() {
 }
 
 #[test]
+fn a_replica_without_policy_keeps_calls_in_its_cluster_while_others_have_some() {
+    let mut world = world("10.0.0.1:80!");
+    world.inputs.policy = None;
+    world.restart();
+    let answer = world.watch(query("a.shop", "e1/east-a"));
+    world.wait(SETTLE);
+    assert_eq!(shown(&answer.borrow())[0], WEST);
+    world.update_remote("west-a", |west| west.policy = Some(PolicyStanding { revision: 1, role: Role::Voter }));
+    assert_eq!(shown(&answer.borrow()), ["0 e1/east-a 0% 10.0.0.1:80!"]);
+    world.policy("timeout: 1s");
+    assert_eq!(shown(&answer.borrow())[0], WEST);
+}
+
+#[test]
 fn a_replica_with_outdated_policy_waits_briefly_for_the_current_one() {
     for arrives in [true, false] {
         let mut world = world("10.0.0.1:80!");

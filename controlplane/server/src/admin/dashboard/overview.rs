@@ -38,6 +38,7 @@ pub(super) fn of(admin: &Admin) -> Value {
             "drains": Vec::from_iter(drains.map(|spec| spec.scope.to_string())),
         })
     });
+    let mut kinds = extension.problems.iter().map(|it| &it.kind).chain(extension.incidents.iter().map(|it| &it.kind));
     json!({
         "cluster": status.cluster,
         "node": status.node,
@@ -52,7 +53,7 @@ pub(super) fn of(admin: &Admin) -> Value {
         "clientsRefusing": status.clients_refusing,
         "outages": incidents::json(&outages),
         "problems": Vec::from_iter(problems.iter().map(|note| &note.text)),
-        "noEndpoints": extension.problems.iter().any(|problem| problem.kind == NO_ENDPOINTS.name),
+        "noEndpoints": kinds.any(|kind| kind == NO_ENDPOINTS.name),
         "incidents": incidents::json(&truncated(current)),
         "advice": Vec::from_iter(advice.iter().map(|note| &note.text)),
     })

@@ -26,6 +26,9 @@ const CHECKS: u32 = 4;
 /// The most outages of one kind that are listed.
 const MAX_LISTED: usize = 100;
 
+/// Replicas share only messages, so this text also marks their cause.
+const ABSENT: &str = "does not exist";
+
 /// Each kind of outage, the exchange topic in which replicas share it, and its fix.
 const OUTAGES: [(Kind, &str, &str); 2] = [
     (
@@ -79,14 +82,14 @@ impl Outages {
         Self { own, exchange, _task: task }
     }
 
-    pub(super) fn problems(&self) -> Vec<Problem> {
+    pub(in crate::admin) fn problems(&self) -> Vec<Problem> {
         let (own, shared) = (self.own.lock().clone(), self.exchange.shared().borrow().clone());
         let mut problems = Vec::new();
         for ((kind, topic, fix), mut found) in OUTAGES.into_iter().zip(own) {
             for (key, text) in shared.topic(topic).flat_map(|(_, entries)| entries.iter()) {
                 found.entry(key.clone()).or_insert_with(|| String::from_utf8_lossy(text).into_owned());
             }
-            problems.extend(found.into_values().take(MAX_LISTED).map(|message| kind.problem(message, fix)));
+            problems.extend(most_severe(found).map(|(_, message)| kind.problem(message, fix)));
         }
         problems
     }
@@ -101,8 +104,20 @@ impl Streaks {
     fn lasting(&mut self, found: Found) -> Found {
         let longer = |key: &String| (key.clone(), self.0.get(key).map_or(1, |checks| checks.saturating_add(1)));
         self.0 = found.keys().map(longer).collect();
-        found.into_iter().filter(|(key, _)| self.0[key] >= CHECKS).take(MAX_LISTED).collect()
+        most_severe(found.into_iter().filter(|(key, _)| self.0[key] >= CHECKS)).collect()
     }
+}
+
+/// Whether `message` is about a name that does not exist. One client can subscribe to thousands of those.
+pub(in crate::admin) fn is_absent(message: &str) -> bool {
+    message.contains(ABSENT)
+}
+
+/// As many of `found` as are listed.
+fn most_severe(found: impl IntoIterator<Item = (String, String)>) -> impl Iterator<Item = (String, String)> {
+    let mut found = Vec::from_iter(found);
+    found.sort_by_cached_key(|(_, message)| is_absent(message));
+    found.into_iter().take(MAX_LISTED)
 }
 
 fn no_endpoints(Unserved { name, cluster, cause }: Unserved) -> (String, String) {
@@ -111,7 +126,7 @@ fn no_endpoints(Unserved { name, cluster, cause }: Unserved) -> (String, String)
         _ => format!("{name} {cluster}"),
     };
     let why = match cause {
-        Cause::Absent => "does not exist".to_owned(),
+        Cause::Absent => ABSENT.to_owned(),
         Cause::Idle => "has no usable endpoint".to_owned(),
         Cause::IdleBackend(backend) => format!("is routed to {backend}, which has no usable endpoint"),
         Cause::InvalidBackend => "is routed to a missing or invalid backend".to_owned(),
@@ -150,5 +165,17 @@ mod tests {
         assert_eq!(streaks.lasting(found([1, 2])), found([1]));
         let listed = (0..CHECKS).map(|_| streaks.lasting(found(0..1000)).len());
         assert_eq!(listed.max(), Some(MAX_LISTED));
+    }
+
+    #[test]
+    fn missing_names_do_not_displace_an_outage() {
+        let unserved = |name: &str, cause| {
+            no_endpoints(Unserved { name: name.parse().unwrap(), cluster: "a".parse().unwrap(), cause })
+        };
+        let missing = (0..5000).map(|n| unserved(&format!("a{n}.shop"), Cause::Absent));
+        let (found, mut streaks) =
+            (Found::from_iter(missing.chain([unserved("z.shop", Cause::Idle)])), Streaks::default());
+        let listed = (0..CHECKS).map(|_| streaks.lasting(found.clone())).last().unwrap();
+        assert!(most_severe(listed).next().unwrap().1.starts_with("z.shop has no usable endpoint"));
     }
 }

@@ -7,7 +7,7 @@ use portolan_federation::model::NodeShown;
 use portolan_topology::view::Liveness;
 
 use super::{age, not_fresh};
-use crate::admin::model::{Extension, PathShown, Problem, Severity, Status};
+use crate::admin::model::{Extension, Incident, PathShown, Problem, Severity, Status};
 use crate::admin::problems::{CERTIFICATE_REJECTED, ERRORS_RISING, NO_ENDPOINTS};
 
 /// A certificate needs attention if it expires within this many seconds.
@@ -22,9 +22,10 @@ const MAX_PATHS: usize = 20;
 /// The maximum number of outages that `status` lists without `-o wide`.
 const MAX_OUTAGES: usize = 5;
 
-/// The outages, one sentence each. The list is truncated unless `wide` is set.
+/// The outages of this cluster and then of the others, one sentence each. The list is truncated unless `wide` is set.
 pub fn outages(extension: &Extension, wide: bool) -> Vec<String> {
-    let mut lines: Vec<String> = extension.problems.iter().filter(|it| is_outage(it)).map(problem).collect();
+    let mut lines: Vec<String> = extension.problems.iter().filter(|it| is_outage(&it.kind)).map(problem).collect();
+    lines.extend(extension.incidents.iter().filter(|it| is_outage(&it.kind)).map(incident));
     if !wide && lines.len() > MAX_OUTAGES {
         lines.truncate(MAX_OUTAGES);
         lines.push("there are more outages. Next: portolan status -o wide".to_owned());
@@ -32,8 +33,13 @@ pub fn outages(extension: &Extension, wide: bool) -> Vec<String> {
     lines
 }
 
-fn is_outage(problem: &Problem) -> bool {
-    [NO_ENDPOINTS.name, ERRORS_RISING.name].contains(&problem.kind.as_str())
+fn is_outage(kind: &str) -> bool {
+    [NO_ENDPOINTS.name, ERRORS_RISING.name].contains(&kind)
+}
+
+/// Another cluster's incident, in one sentence.
+pub fn incident(Incident { cluster, kind, message, since, .. }: &Incident) -> String {
+    format!("{cluster} reports {kind}: {message}, since {}", since.strftime("%F %T UTC"))
 }
 
 /// A sentence about something that needs attention.
@@ -67,9 +73,11 @@ pub fn problems(status: &Status, extension: &Extension, wide: bool) -> Vec<Strin
 
 pub(crate) fn all_notes(status: &Status, extension: &Extension, wide: bool) -> Vec<Note> {
     let overrides = extension.overrides.iter().map(|it| Note::incident(format!("local override in {it}")));
-    let listed = extension.problems.iter().filter(|it| !is_outage(it));
+    let listed = extension.problems.iter().filter(|it| !is_outage(&it.kind));
     let listed = listed.map(|it| Note { is_advice: it.severity == Severity::Warning, ..Note::incident(problem(it)) });
-    let problems = listed.chain(path_notes(extension, wide)).chain(overrides).chain(notes(status, extension));
+    let elsewhere = extension.incidents.iter().filter(|it| !is_outage(&it.kind)).map(|it| Note::incident(incident(it)));
+    let problems =
+        listed.chain(path_notes(extension, wide)).chain(elsewhere).chain(overrides).chain(notes(status, extension));
     problems.chain(service_notes(extension, wide).into_iter().map(Note::advice)).collect()
 }
 

@@ -1,0 +1,87 @@
+//! The incidents that each cluster gossips, so that any control plane can name them.
+
+use bytes::Bytes;
+use jiff::Timestamp;
+use portolan_federation::exchange::{Entries, Exchange};
+use portolan_topology::names::ClusterName;
+use portolan_topology::view::Liveness;
+use serde::{Deserialize, Serialize};
+
+use crate::catalog::model::Inputs;
+
+/// The topic in the exchange. Its keys are positions in the list, so that one change resends one incident.
+const TOPIC: &str = "incidents";
+/// The most incidents that a cluster gossips, and the longest message in characters.
+pub const MAX_INCIDENTS: usize = 10;
+const MAX_MESSAGE: usize = 300;
+
+/// The kind of a cluster that does not know its own endpoints.
+pub const SOURCE_STALE: &str = "source_stale";
+
+/// Something that is going wrong in a cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Incident {
+    /// The cluster that sees it.
+    pub cluster: ClusterName,
+    /// A stable name. Later versions add kinds.
+    pub kind: String,
+    /// What is wrong.
+    pub message: String,
+    /// When that cluster first listed it, by its own clock.
+    pub since: Timestamp,
+}
+
+impl Incident {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn new(cluster: ClusterName, kind: &str, message: &str, since: Timestamp) -> Self {
+        let printable = |text: &str| text.chars().filter(|it| !it.is_control()).take(MAX_MESSAGE).collect();
+        Self { cluster, kind: printable(kind), message: printable(message), since }
+    }
+}
+
+/// Replaces this cluster's incidents. The most severe come first.
+pub fn gossip(exchange: &Exchange, incidents: &[Incident]) {
+    let record =
+        |(position, it): (usize, &Incident)| Some((position.to_string(), Bytes::from(serde_json::to_vec(it).ok()?)));
+    exchange.gossip(TOPIC, incidents.iter().take(MAX_INCIDENTS).enumerate().filter_map(record).collect());
+}
+
+/// The incidents of the other clusters. Those of a silent one are left out, because they may have ended.
+pub fn elsewhere(exchange: &Exchange, inputs: &Inputs) -> Vec<Incident> {
+    let records = exchange.records().borrow().clone();
+    let is_heard = |name| inputs.remote.clusters.get(name).is_some_and(|it| it.liveness == Liveness::Fresh);
+    records.topic(TOPIC).filter(|(name, _)| is_heard(*name)).flat_map(|(name, entries)| read(name, entries)).collect()
+}
+
+/// A cluster speaks only for itself, and its text is shown in terminals.
+fn read(cluster: &ClusterName, entries: &Entries) -> impl Iterator<Item = Incident> {
+    let incidents = entries.values().take(MAX_INCIDENTS).filter_map(|record| serde_json::from_slice(record).ok());
+    incidents.map(|it: Incident| Incident::new(cluster.clone(), &it.kind, &it.message, it.since))
+}
+
+/// For each other cluster whose endpoints are not known to be current, why a prediction about it may be wrong.
+pub fn doubts(exchange: &Exchange, inputs: &Inputs) -> impl Iterator<Item = (ClusterName, String)> + use<> {
+    elsewhere(exchange, inputs).into_iter().filter(|it| it.kind == SOURCE_STALE).map(|Incident { cluster, .. }| {
+        let doubt = format!("{cluster} cannot read its source, so its last known endpoints count, and may be gone");
+        (cluster, doubt)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_cluster_reports_a_bounded_list_of_plain_text_about_itself() {
+        let message = format!("\u{1b}[2J\n{}", "é".repeat(1000));
+        let record = json!({"cluster": "other", "kind": "new", "message": message, "since": Timestamp::UNIX_EPOCH});
+        let entries = (0..100).map(|key| (key.to_string(), Bytes::from(record.to_string()))).collect();
+        let incidents = Vec::from_iter(read(&"sender".parse().unwrap(), &entries));
+        assert_eq!((incidents.len(), incidents[0].cluster.as_str()), (MAX_INCIDENTS, "sender"));
+        assert_eq!(incidents[0].message, format!("[2J{}", "é".repeat(MAX_MESSAGE - 3)));
+    }
+}
