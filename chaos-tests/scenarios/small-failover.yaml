@@ -15,6 +15,9 @@ spec:
       latency: 100ms
       capacity: {callsPerSecond: 10, queue: 5}
       zones: [{scope: $failover, backends: 1}]
+  policies:
+    - targetRefs: [{kind: Namespace, name: shop}]
+      pathHealth: Enforce
   clients:
     - {service: checkout.shop, within: $home, rate: 46, kinds: [rust, grpc-go]}
   steps:

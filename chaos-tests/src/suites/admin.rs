@@ -32,9 +32,11 @@ impl Admin {
         self.request("GET", path, "").await
     }
 
-    /// The last policy revision applied here.
+    /// The last policy revision that Raft has delivered here.
     pub(super) async fn revision(self) -> anyhow::Result<u64> {
-        self.get("status").await?["policy"]["revision"].as_u64().context("the status has no policy revision")
+        let status = self.get("status").await?;
+        anyhow::ensure!(status["policyFetched"] != true, "Raft has not delivered the policy");
+        status["policy"]["revision"].as_u64().context("the status has no policy revision")
     }
 
     /// Applies `batch` and returns the revision that the control plane acknowledged.

@@ -70,8 +70,8 @@ pub trait Store: Send + Sync + 'static {
     fn set_watermark(&self, _value: &[u8]) -> io::Result<()> {
         Ok(())
     }
-    /// After a write has failed for lack of space or file descriptors: forgets that, and whatever is not durable, as a
-    /// restart would. Fails while the shortage lasts.
+    /// After a write has failed for lack of space or file descriptors: accepts writes again, and forgets whatever is
+    /// not durable. Fails while the shortage lasts.
     fn reopen(&self) -> io::Result<()> {
         Err(io::Error::new(io::ErrorKind::Unsupported, "this store cannot be reopened"))
     }

@@ -5,12 +5,13 @@
 //!   that the replacement is durable.
 //! * **Space.** sled frees blobs late or never. A bloated database is rewritten into a new folder.
 //! * **Reading on a full disk.** sled writes while it opens, so a copy is opened instead.
+//! * **Failed writes.** After one, sled's flush can wait for ever, and closing flushes. Such a database is left open and unused.
 //! * **Damage.** sled may panic on a damaged database, or open it with pairs missing. The watermark is a file that sled
 //!   does not know. It is in the same folder, so that it is set aside with the database.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 
@@ -32,8 +33,8 @@ const WATERMARK: &str = "watermark";
 /// A database is rewritten when it exceeds twice its compact size by this many bytes.
 const SLACK: u64 = 8 << 20;
 
-/// The free space that a database needs to be reopened. It holds the largest write twice.
-const ROOM: usize = 4 << 20;
+/// The free space that a reopened database needs beyond its content. It holds the largest write twice.
+const ROOM: u64 = 4 << 20;
 
 /// A database folder.
 #[derive(Debug)]
@@ -58,17 +59,19 @@ impl SledFiles {
         read.unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::InvalidData, "sled panicked while reading it")))
     }
 
-    /// Closes the database and reads it again, once there is room. A write that failed for another reason stays final.
-    pub(super) fn reopen(&mut self) -> io::Result<Pairs> {
+    /// Replaces the database with a new one that holds `pairs`, its durable content, once there is room. A write that failed
+    /// for another reason stays final.
+    pub(super) fn reopen(&mut self, pairs: &Pairs) -> io::Result<()> {
         let failure = self.failure.clone().map(|(kind, message)| io::Error::new(kind, message));
         failure.filter(|error| !is_shortage(error)).map_or(Ok(()), Err)?;
         let mut probe = tempfile::tempfile_in(self.folder.parent().unwrap_or(&self.folder))?;
-        probe.write_all(&vec![1; ROOM]).and_then(|()| probe.sync_data())?;
+        io::copy(&mut io::repeat(1).take(ROOM + 2 * size(pairs)), &mut probe)?;
+        probe.sync_data()?;
         drop(probe);
-        self.open = None;
-        let pairs = self.read();
-        self.failure = pairs.as_ref().err().map(|error| (error.kind(), error.to_string()));
-        pairs
+        self.finish_rewrite()?;
+        self.rewrite(pairs)?;
+        self.failure = None;
+        Ok(())
     }
 
     pub(super) fn read_watermark(&self) -> Option<Vec<u8>> {
@@ -87,19 +90,22 @@ impl SledFiles {
             return Err(io::Error::new(*kind, message.clone()));
         }
         let written = self.database()?.write(changes.iter().map(|(key, value)| (key, value.as_ref())));
-        written.inspect_err(|error| self.failure = Some((error.kind(), error.to_string())))
+        written.inspect_err(|error| {
+            self.failure = Some((error.kind(), error.to_string()));
+            std::mem::forget(self.open.take());
+        })
     }
 
     /// Rewrites the database if it is much larger than `pairs`, its content. A failure leaves it usable.
     pub(super) fn compact_if_bloated(&mut self, pairs: &Pairs) {
-        let live: u64 = pairs.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum();
+        let live = size(pairs);
         if !size_on_disk(&self.folder).is_ok_and(|size| size > 2 * live.max(self.compact_size) + SLACK) {
             return;
         }
         if let Err(error) = self.rewrite(pairs) {
             tracing::warn!(folder = %self.folder.display(), %error, "cannot compact the policy store");
             // It is also removed at the next open.
-            let _ = remove_folder(&self.sibling("new"));
+            let _ = self.finish_rewrite();
         }
         // After a failure, this postpones the next attempt until the size has doubled.
         self.compact_size = size_on_disk(&self.folder).unwrap_or(live);
@@ -108,7 +114,12 @@ impl SledFiles {
     fn rewrite(&mut self, pairs: &Pairs) -> io::Result<()> {
         let (new, old) = (self.sibling("new"), self.sibling("old"));
         remove_folder(&new)?;
-        Database::open(&new)?.write(pairs.iter().map(|(key, value)| (key, Some(value))))?;
+        let mut database = Database::open(&new)?;
+        if let Err(error) = database.write(pairs.iter().map(|(key, value)| (key, Some(value)))) {
+            std::mem::forget(database);
+            return Err(error);
+        }
+        drop(database);
         self.read_watermark().map_or(Ok(()), |value| write_watermark(&new, &value))?;
         self.open = None;
         fs::rename(&self.folder, &old)?;
@@ -117,20 +128,26 @@ impl SledFiles {
         self.database().map(drop)
     }
 
-    /// Opens the database if it is closed. That completes or undoes a rewrite: both folders have the same content.
+    /// Completes or undoes a rewrite. Both folders have the same content.
+    fn finish_rewrite(&self) -> io::Result<()> {
+        let old = self.sibling("old");
+        if old.exists() && !self.folder.exists() {
+            fs::rename(&old, &self.folder)?;
+        }
+        ignore_missing(sync_parent(&self.folder))?;
+        for folder in [old, self.sibling("new")] {
+            // A database that was left open would keep the space of its log.
+            ignore_missing(File::options().write(true).open(folder.join(LOG)).and_then(|log| log.set_len(0)))?;
+            remove_folder(&folder)?;
+        }
+        Ok(())
+    }
+
+    /// Opens the database if it is closed.
     fn database(&mut self) -> io::Result<&mut Database> {
         let database = match self.open.take() {
             Some(database) => database,
-            None => {
-                let old = self.sibling("old");
-                if old.exists() && !self.folder.exists() {
-                    fs::rename(&old, &self.folder)?;
-                }
-                ignore_missing(sync_parent(&self.folder))?;
-                remove_folder(&old)?;
-                remove_folder(&self.sibling("new"))?;
-                Database::open(&self.folder)?
-            }
+            None => self.finish_rewrite().and_then(|()| Database::open(&self.folder))?,
         };
         Ok(self.open.insert(database))
     }
@@ -249,6 +266,10 @@ pub(super) fn read_copy(folder: &Path) -> io::Result<Pairs> {
     };
     // A container with a read-only root file system can still write to /dev/shm.
     read_in(&std::env::temp_dir()).or_else(|error| read_in(Path::new("/dev/shm")).map_err(|_| error))
+}
+
+fn size(pairs: &Pairs) -> u64 {
+    pairs.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum()
 }
 
 /// The size of all files of the database in `folder`.

@@ -94,11 +94,7 @@ impl Store for SledStore {
     }
 
     fn reopen(&self) -> io::Result<()> {
-        // The watermark in memory is the last one that was acknowledged, so it stays.
-        let mut files = self.files.lock();
-        let pairs = files.reopen()?;
-        *self.pairs.write() = pairs;
-        Ok(())
+        self.files.lock().reopen(&self.pairs.read())
     }
 }
 

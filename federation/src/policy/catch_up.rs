@@ -7,8 +7,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -155,7 +155,11 @@ async fn keep_fetching<S: Source>(outputs: &Outputs, sources: impl Fn() -> Vec<S
         }
         while let Some((source, mut answer)) = answers.next().await {
             if let Ok(Answer::Large(bytes)) = answer {
-                answer = ask(source, after, Some(bytes)).await;
+                // A leader that has just been found sends the same, and a slow link has no room for both.
+                tokio::select! {
+                    large = sleep(LIMIT).then(|()| ask(source, after, Some(bytes))) => answer = large,
+                    _ = cut_off.wait_for(|cut_off| !cut_off) => break,
+                }
             }
             let Ok(Answer::Newer { group, replaces, update }) = answer else { continue };
             let mut machine = Machine::clone(&held.machine);

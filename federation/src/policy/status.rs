@@ -61,6 +61,9 @@ pub struct Progress {
     /// The clusters that have not joined the group since a restore or recovery. Their revisions are another group's.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub awaited: BTreeSet<String>,
+    /// Whether the policy came from another control plane, and is newer than that of this cluster's Raft member.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub fetched: bool,
     /// Whether this cluster has policy only from other control planes, because its member has not joined the group.
     #[doc(hidden)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -140,6 +143,7 @@ impl Outputs {
         let mut next = own.clone();
         let fetched = self.fetched.borrow().clone();
         if let Some(Fetched { group, replaces, machine }) = fetched {
+            next.progress.fetched = true;
             next.progress.unjoined |= next.standing.group.replace(group).is_none();
             (next.standing.revision, next.replaces, next.machine) = (machine.policy().revision, replaces, machine);
         }
@@ -245,7 +249,7 @@ impl Published {
         let data_loss = instance.evidence.borrow().describe(applied.last);
         let unheard = role != Some(Role::Leader) && !instance.hears_a_leader();
         let progress =
-            Progress { no_quorum: quorum.lost, lag: quorum.lag, data_loss, awaited, unjoined: false, unheard };
+            Progress { no_quorum: quorum.lost, lag: quorum.lag, data_loss, awaited, unheard, ..Progress::default() };
         Self {
             machine,
             applied: applied.last.filter(|_| has_joined).map(|last| last.index),

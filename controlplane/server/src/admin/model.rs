@@ -107,6 +107,9 @@ impl<T, E> Extended<T, E> {
 pub struct Extension {
     /// Whether the Raft group has lost its quorum, which makes policy read-only.
     pub no_quorum: bool,
+    /// Whether the policy came from another control plane, and is newer than that of this cluster's Raft member.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub policy_fetched: bool,
     /// The control plane of every cluster, including this one.
     pub fleet: BTreeMap<ClusterName, ControlPlaneShown>,
     /// The paths of this cluster's clients that are not healthy.

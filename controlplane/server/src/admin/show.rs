@@ -263,7 +263,12 @@ fn extension(fleet: &Fleet, raft: &Progress, inputs: &Inputs) -> Extension {
         };
         (name.clone(), shown)
     });
-    Extension { no_quorum: raft.no_quorum, fleet: fleet.collect(), ..Extension::default() }
+    Extension {
+        no_quorum: raft.no_quorum,
+        policy_fetched: raft.fetched,
+        fleet: fleet.collect(),
+        ..Extension::default()
+    }
 }
 
 /// The status of a remote cluster, without its endpoint counts.

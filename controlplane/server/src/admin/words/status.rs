@@ -290,6 +290,12 @@ fn notes(status: &Status, extension: &Extension) -> Vec<Note> {
     }
     let policy = &status.policy;
     notes.extend(policy.trouble.clone().map(Note::incident));
+    if extension.policy_fetched {
+        let revision = policy.revision;
+        notes.push(Note::incident(format!(
+            "policy: r{revision} came from another control plane, because Raft does not reach this one"
+        )));
+    }
     if extension.no_quorum {
         notes.push(Note::incident(format!(
             "policy: no quorum, read-only; {} of {} voters are reachable",
