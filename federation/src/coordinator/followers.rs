@@ -69,6 +69,15 @@ impl Followers {
         }
     }
 
+    /// Adds only those that their clients use now. The others would keep each other alive between replicas.
+    pub(super) fn add_called(&self, wanted: &mut Wanted) {
+        for Needs { lists, called, .. } in self.all.values().map(|follower| &follower.needs) {
+            for (port, regions) in called.iter().filter_map(|port| lists.get_key_value(port)) {
+                wanted.entry(port.clone()).or_default().add(regions);
+            }
+        }
+    }
+
     /// The lists that `node`'s clients want.
     pub(super) fn lists_of(&self, node: &NodeName) -> Wanted {
         self.all.get(node).map(|follower| follower.needs.lists.clone()).unwrap_or_default()

@@ -90,12 +90,12 @@ impl Coordinator {
                 if self.role.is_publisher() {
                     let lists = self.list_frames(&new);
                     self.followers.send(&node, lists);
-                    self.want();
                     self.clients_changed();
                 }
+                self.want();
             }
             ReplicaEvent::Left { node, id } => {
-                if self.followers.remove(&node, id) && self.role.is_publisher() {
+                if self.followers.remove(&node, id) {
                     self.want();
                     self.clients_changed();
                 }
@@ -198,17 +198,19 @@ impl Coordinator {
         received.iter().map(|event| frames::list(event, &origin_of(&topology, &event.cluster))).collect()
     }
 
-    /// Requests the lists for this replica's clients and, on the publisher, for those of all replicas.
+    /// Requests the lists for the clients of all replicas. Those of a lost publisher come here when no replica can fetch any.
     pub(super) fn want(&mut self) {
-        let mut wanted = self.own_wanted.clone();
+        let mut lists = self.own_wanted.clone();
+        self.followers.add_called(&mut lists);
+        let mut wanted = lists.clone();
         if self.role.is_publisher() {
             self.followers.add_lists(&mut wanted);
         }
         self.lists.want(wanted, self.merger.gossip(), Instant::now());
         // The needs sent to other replicas also include lists that are already cached, for clients that may connect.
-        let mut lists = self.own_wanted.clone();
         self.lists.add_held(&mut lists);
         self.need(|needs| &mut needs.lists, lists);
+        self.need(|needs| &mut needs.called, self.own_wanted.keys().cloned().collect());
     }
 
     /// Recomputes the cluster's client totals, after they or the publisher have changed.

@@ -1,6 +1,7 @@
 //! Converts the messages between the publisher and its followers to and from protobuf. Pure.
 
 use std::borrow::Borrow;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -26,6 +27,8 @@ use crate::proto::follow_response::Frame;
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Needs {
     pub(crate) lists: Wanted,
+    /// Those of them that its own clients use now.
+    pub(crate) called: BTreeSet<ServicePort>,
     pub(crate) clients: ClientTotals,
     /// The replica's build.
     pub(crate) build: Build,
@@ -61,6 +64,7 @@ impl Needs {
         proto::Needs {
             lists: self.lists.keys().map(ToString::to_string).collect(),
             limited: limited.collect(),
+            called: self.called.iter().map(ToString::to_string).collect(),
             demand: demand_to_proto(&self.clients.demand),
             nacked: self.clients.nacked,
             build: Some(self.build.to_proto()),
@@ -77,6 +81,7 @@ impl Needs {
         }
         Self {
             lists,
+            called: needs.called.iter().filter_map(|name| name.parse().ok()).collect(),
             clients: ClientTotals { demand: demand_of_proto(needs.demand), nacked: needs.nacked },
             build: Build::from_proto(needs.build),
         }
@@ -248,7 +253,12 @@ mod tests {
     fn needs_round_trip() {
         let limited = ("cart.shop:80".parse().unwrap(), ["east".parse().unwrap()].into_iter().collect());
         let lists = [("checkout.shop:8080".parse().unwrap(), Selection::all()), limited].into();
-        let needs = Needs { lists, clients: of_clients(), build: Build::own() };
+        let needs = Needs {
+            called: Wanted::keys(&lists).take(1).cloned().collect(),
+            lists,
+            clients: of_clients(),
+            build: Build::own(),
+        };
         assert_eq!(Needs::of_proto(needs.to_proto()), needs);
     }
 

@@ -78,11 +78,7 @@ impl Admin {
             xds_security: self.xds_security,
             plaintext_from: self.plaintext_from.iter().map(ToString::to_string).collect(),
             policy: PolicyShown {
-                trouble: portolan_core::policy::voters::trouble(
-                    &policy_status,
-                    &self.federation.policy().progress(),
-                    &inputs.topology,
-                ),
+                trouble: self.policy_trouble(&policy_status, &inputs.topology),
                 revision: policy_status.revision,
                 group: policy_status.group,
                 leader: policy_status.leader,

@@ -49,6 +49,23 @@ fn a_drain_arrives_within_5_s_while_the_raft_member_is_down_and_survives_a_resta
 }
 
 #[test]
+fn the_clients_of_a_lost_publisher_are_drained_before_another_takes_over() {
+    let mut fleet = Fleet::without_clients(74, &REPLICAS);
+    fleet.lease.cut.lock().extend(["a-1", "a-2"]);
+    fleet.until("the fleet is whole", Fleet::is_whole);
+    call(&mut fleet, "a");
+    fleet.pass(Duration::from_secs(2));
+    fleet.crash("a");
+    fleet.pass(Duration::from_secs(20));
+    let moved = call(&mut fleet, "a-1");
+    let drain = json!({"scope": {"region": "us"}, "reason": "a test", "over": "0s"});
+    fleet.request("b", "POST", "/api/v1/drains", &drain.to_string());
+    fleet.pass(Duration::from_secs(5));
+    assert_eq!((moved.share("us"), fleet.publishers()), (0.0, Vec::new()));
+    assert!(fleet.get("a-1", "/api/v1/status")["policy"]["trouble"].is_null(), "it blames the voters");
+}
+
+#[test]
 fn a_raft_member_that_reaches_no_voter_gets_policy_from_another_replica() {
     let mut fleet = Fleet::unwatched(72, &REPLICAS);
     fleet.partition(&host_of("a"), &["plane-b", "plane-c"]);

@@ -159,7 +159,7 @@ pub struct Fleet {
 
 impl Fleet {
     /// Everything starts at once; `nodes` are the control planes of cluster `a`.
-    fn without_clients(seed: u64, nodes: &[&'static str]) -> Self {
+    pub fn without_clients(seed: u64, nodes: &[&'static str]) -> Self {
         let several = nodes.len() > 1;
         let text = if several { TOPOLOGY.replacen(SERVICE.0, SERVICE.1, 1) } else { TOPOLOGY.to_owned() };
         let topology = Arc::new(Topology::parse("topology.yaml", &text).unwrap().0);

@@ -301,7 +301,7 @@ fn notes(status: &Status, extension: &Extension) -> Vec<Note> {
             "policy: no quorum, read-only; {} of {} voters are reachable",
             policy.answering, policy.voters
         )));
-    } else if policy.voters > 0 && policy.leader.is_none() {
+    } else if policy.voters > 0 && policy.leader.is_none() && status.nodes.iter().all(|it| it.reachable || !it.seat) {
         notes.push(Note::incident(format!(
             "policy is read-only: no leader is known, {} of {} voters are reachable",
             policy.answering, policy.voters
