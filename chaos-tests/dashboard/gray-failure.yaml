@@ -9,6 +9,9 @@ spec:
     home: {region: first}
   services:
     - {name: checkout.shop, port: 8080, backendsPerZone: 2, latency: 5ms}
+  policies:
+    - targetRefs: [{kind: Namespace, name: shop}]
+      pathHealth: Enforce
   clients:
     - {service: checkout.shop, within: $zone, rate: 200, timeout: 5s}
   steps:
