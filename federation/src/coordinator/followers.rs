@@ -69,7 +69,8 @@ impl Followers {
         }
     }
 
-    /// Adds only those that their clients use now. The others would keep each other alive between replicas.
+    /// Adds the lists that the followers' clients use now. With cached ones too, replicas would request them of each
+    /// other for ever.
     pub(super) fn add_called(&self, wanted: &mut Wanted) {
         for Needs { lists, called, .. } in self.all.values().map(|follower| &follower.needs) {
             for (port, regions) in called.iter().filter_map(|port| lists.get_key_value(port)) {

@@ -198,7 +198,8 @@ impl Coordinator {
         received.iter().map(|event| frames::list(event, &origin_of(&topology, &event.cluster))).collect()
     }
 
-    /// Requests the lists for the clients of all replicas. Those of a lost publisher come here when no replica can fetch any.
+    /// Requests the lists for the clients of all replicas. If the publisher fails, its clients reconnect here
+    /// before a new one can fetch lists.
     pub(super) fn want(&mut self) {
         let mut lists = self.own_wanted.clone();
         self.followers.add_called(&mut lists);
