@@ -312,6 +312,37 @@ certificate-rotation() {
   announce verified new-client "it connects, and reaches west"
 }
 
+# trusts CLUSTER POD FOLDER: the replica's bundle has the CA of the client certificate in FOLDER.
+trusts() {
+  local ip
+  ip=$("$1" -n portolan get pod "$2" -o 'jsonpath={.status.podIP}')
+  # In TLS 1.3, the refusal comes after the handshake.
+  sleep 1 | on west-api openssl s_client -connect "$ip:7444" -alpn h2 -cert "$3/client.pem" -key "$3/client-key.pem" >/dev/null
+}
+distrusts() { ! trusts "$@"; }
+
+ca-rotation() {
+  local name
+  start_load east-1-a
+  for name in trust reissue remove; do
+    step "$name" "run the manual's commands"
+    announce succeed 0
+    bash -euxo pipefail -c "$(documented "ca-$name")"
+    on_replicas trusts new-certs
+    if [ "$name" = remove ]; then within 150 on_replicas distrusts certs; else on_replicas trusts certs; fi
+    has 'in west-1' east -n shop exec deployment/frontend -- call xds:///checkout.shop
+  done
+  # Later checks use the new CA too.
+  rm -r certs
+  mv new-certs certs
+  on_replicas serves_certificate
+  announce verified new-client "after each step, an injected client connects and reaches west"
+  west -n portolan rollout restart statefulset/portolan
+  replicas_ready west
+  within 30 has 'east .* fresh' portolan status --context kind-west
+  announce verified peers "they connect under the new CA alone"
+}
+
 lost-volume() {
   local node other
   node=$(node_of portolan-0) other=$(node_of portolan-1)

@@ -182,6 +182,9 @@ test('three control planes', async (t) => {
     await shows(page.locator('#outages'), /for \d+ s ERROR no_endpoints: gone\.shop does not exist/);
     await shows(page.locator('.stats'), /Errors Outage/);
     await screenshot(page, 'outage');
+    await shows(west.locator('#outages'), /east reports no_endpoints: gone\.shop does not exist/);
+    await shows(west.locator('.stats'), /Errors Outage/);
+    await screenshot(west, 'outage-elsewhere');
     await page.goto(`${url}#/events`);
     await shows(page.locator('#outages'), /gone\.shop/);
   });

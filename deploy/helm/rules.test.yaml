@@ -15,7 +15,7 @@ tests:
       - {series: 'portolan_policy_replication_lag_entries{cluster="z"}', values: 0x13 2 2 0x4}
       - {series: 'portolan_source_silent_seconds', values: 0x20}
       - {series: 'portolan_source_errors', values: 0x20}
-      - {series: 'portolan_unhealthy_paths{state="suspect"}', values: 3x20}
+      - {series: 'portolan_unhealthy_paths{state="suspect"}', values: 3x3 0x16}
       - {series: 'portolan_unhealthy_paths{state="degraded"}', values: 0x20}
       - {series: 'portolan_clients_refusing', values: 0x20}
       - {series: 'portolan_xds_propagation_seconds_bucket{le="2.5"}', values: 0+100x20}
@@ -30,6 +30,7 @@ tests:
       - {series: 'portolan_problems{kind="certificate_untrusted"}', values: 0 1 0x18}
       - {series: 'portolan_problems{kind="ca_expiring"}', values: 0 1 0x18}
       - {series: 'portolan_problems{kind="duplicate_cluster"}', values: 0 1 0x18}
+      - {series: 'portolan_problems{kind="clock_wrong"}', values: 0 1 0x18}
       - {series: 'portolan_problems{kind="unknown_name"}', values: 0 1 0x18}
       - {series: 'portolan_problems{kind="budget_exceeded"}', values: 0 1 0x18}
       - {series: 'portolan_problems{kind="policy_diverged"}', values: 0 1 0x18}
@@ -70,6 +71,7 @@ tests:
       - {series: 'portolan_problems{kind="certificate_untrusted"}', values: 1x20}
       - {series: 'portolan_problems{kind="ca_expiring"}', values: 1x20}
       - {series: 'portolan_problems{kind="duplicate_cluster"}', values: 1x20}
+      - {series: 'portolan_problems{kind="clock_wrong"}', values: 1x20}
       - {series: 'portolan_problems{kind="unknown_name"}', values: 1x20}
       - {series: 'portolan_problems{kind="budget_exceeded"}', values: 1x20}
       - {series: 'portolan_problems{kind="policy_diverged"}', values: 1x20}
@@ -98,11 +100,21 @@ tests:
           - {labels: '{alertname="PortolanCertificateUntrusted"}', value: 1}
           - {labels: '{alertname="PortolanCaExpiring"}', value: 1}
           - {labels: '{alertname="PortolanDuplicateCluster"}', value: 1}
+          - {labels: '{alertname="PortolanClockWrong"}', value: 1}
           - {labels: '{alertname="PortolanUnknownName"}', value: 1}
           - {labels: '{alertname="PortolanBudgetExceeded"}', value: 1}
           - {labels: '{alertname="PortolanPolicyDiverged"}', value: 1}
           - {labels: '{alertname="PortolanPolicyDataLost"}', value: 1}
           - {labels: '{alertname="PortolanNetworkUnreachable"}', value: 1}
+  - name: a fault that is only observed fires
+    interval: 1m
+    input_series:
+      - {series: 'portolan_ready', values: 1x9}
+      - {series: 'portolan_unhealthy_paths{state="suspect"}', values: 1x9}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples: [{labels: '{alertname="PortolanUnhealthyPaths"}', value: 1}]
   - name: an outage fires at its first scrape, and ends with it
     interval: 1m
     input_series:

@@ -121,6 +121,13 @@ impl Federation {
         let _ = self.commands.send(Command::PublishServices(services));
     }
 
+    /// The time of day that the federation agrees on.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn clock(&self) -> &crate::clock::Agreed {
+        &self.shared.clock
+    }
+
     /// The latest state received from the other clusters.
     #[must_use]
     pub fn remote(&self) -> watch::Receiver<Arc<Remote>> {
@@ -336,6 +343,7 @@ pub async fn start_with(
         gossip,
         refusals: refusals.clone(),
         usage: Arc::default(),
+        clock: Default::default(),
         remembered: memory.lookup(),
         stop: stop.clone(),
         fleet: watch::Sender::default(),

@@ -27,9 +27,13 @@ pub const EXCHANGE: &str = "exchange";
 pub const FEEDBACK: &str = "feedback";
 /// The peer port forwards connections between two clusters that cannot reach each other.
 pub const TUNNEL: &str = "tunnel";
+/// The cluster gossips its incidents.
+#[doc(hidden)]
+pub const INCIDENTS: &str = "incidents";
 /// The features that this control plane advertises.
 pub const FEATURES: &[&str] = &{
-    const OTHERS: &[&str] = &[POLICY_CHUNKED_APPEND, POLICY_RESTORE, EXCHANGE, FEEDBACK, POLICY_ZONE_NAMES, TUNNEL];
+    const OTHERS: &[&str] =
+        &[POLICY_CHUNKED_APPEND, POLICY_RESTORE, EXCHANGE, FEEDBACK, POLICY_ZONE_NAMES, TUNNEL, INCIDENTS];
     // Policy fields declare their own features.
     let (mut all, mut at) = ([""; GATES.len() + OTHERS.len()], 0);
     while at < all.len() {

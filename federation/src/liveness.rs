@@ -1,6 +1,6 @@
 //! Failure detection for other clusters. A silent control plane does not mean that its cluster is down: a cluster is marked
-//! failed only when probes of its endpoints fail, or when it reports a failure itself. Successful calls overrule the
-//! probes, because a NetworkPolicy may admit the clients and block the control plane.
+//! failed only when probes of its endpoints fail, when it had neither endpoints nor calls, or when it reports a failure itself.
+//! Successful calls overrule the probes, because a NetworkPolicy may admit the clients and block the control plane.
 //!
 //! Pure: heartbeats, probe results and successful calls go in with their times, and liveness states come out.
 
@@ -71,6 +71,8 @@ struct Peer {
     since: Instant,
     heard: Option<Instant>,
     reports_failure: bool,
+    /// Whether its last state lists no endpoint and no demand.
+    is_empty: bool,
     /// Consecutive probe rounds in which no endpoint answered.
     dead_rounds: u32,
     last_round: Option<Round>,
@@ -90,6 +92,7 @@ impl Peer {
             since: now,
             heard: None,
             reports_failure: false,
+            is_empty: false,
             dead_rounds: 0,
             last_round: None,
             hangs: false,
@@ -186,6 +189,13 @@ impl Monitor {
         }
     }
 
+    /// Records whether a silent cluster has nothing to probe, and no clients that could still be calling.
+    pub(crate) fn set_empty(&mut self, cluster: &ClusterName, is_empty: bool) {
+        if let Some(peer) = self.peers.get_mut(cluster) {
+            peer.is_empty = is_empty;
+        }
+    }
+
     /// Records a probe round that [`Monitor::due`] requested. A round without endpoints is inconclusive. `hangs` means
     /// that clients' calls to the cluster never complete. Accepted connections then prove nothing, because the kernel
     /// accepts them for an unresponsive process too.
@@ -243,10 +253,11 @@ impl Monitor {
         }
         let states = self.peers.iter_mut().map(|(cluster, peer)| {
             let serves = peer.serves_until.is_some_and(|until| now < until);
-            if !isolated && !serves && peer.quiet(now) && peer.dead_rounds >= CORROBORATED {
+            let quiet_for = now.duration_since(peer.since);
+            let is_gone = peer.dead_rounds >= CORROBORATED || (peer.is_empty && quiet_for >= STALE_AFTER);
+            if !isolated && !serves && peer.quiet(now) && is_gone {
                 peer.failed = true;
             }
-            let quiet_for = now.duration_since(peer.since);
             let state = if peer.reports_failure || peer.failed {
                 Liveness::Failed
             } else if isolated && peer.quiet(now) {

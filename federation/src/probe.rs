@@ -64,6 +64,8 @@ pub enum ProbeAnswer {
     Accepted,
     /// Its process then sent something, or closed the connection.
     Responded,
+    /// Every endpoint refused the connection. Unlike silence, that does not look like a firewall.
+    Refused,
 }
 
 /// The first answer of one of `addresses`. If they `must_respond`, accepting is no answer.
@@ -77,7 +79,10 @@ pub async fn first_answer(net: Arc<dyn Net>, addresses: Vec<String>, must_respon
             sleep(STAGGER * position).await;
             net.dial(&address).await
         };
-        let mut stream = timeout(TIMEOUT, connection).await.ok()?.ok()?;
+        let mut stream = match timeout(TIMEOUT, connection).await.ok()? {
+            Ok(stream) => stream,
+            Err(error) => return (error.kind() == io::ErrorKind::ConnectionRefused).then_some(ProbeAnswer::Refused),
+        };
         let response = async {
             stream.shutdown().await?;
             // Unread bytes would make closing a reset.
@@ -88,13 +93,22 @@ pub async fn first_answer(net: Arc<dyn Net>, addresses: Vec<String>, must_respon
             Err(_) => (!must_respond).then_some(ProbeAnswer::Accepted),
         }
     };
-    FuturesUnordered::from_iter((0..).zip(addresses).map(attempt)).filter_map(ready).next().await
+    let mut all_refuse = !addresses.is_empty();
+    let mut attempts = FuturesUnordered::from_iter((0..).zip(addresses).map(attempt));
+    while let Some(answer) = attempts.next().await {
+        match answer {
+            Some(ProbeAnswer::Refused) => {}
+            Some(answer) => return Some(answer),
+            None => all_refuse = false,
+        }
+    }
+    all_refuse.then_some(ProbeAnswer::Refused)
 }
 
 /// Whether one of `addresses` accepts a connection in time. Release 0.1.2 exported this.
 #[doc(hidden)]
 pub async fn any_answers(net: Arc<dyn Net>, addresses: Vec<String>) -> bool {
-    first_answer(net, addresses, false).await.is_some()
+    first_answer(net, addresses, false).await.is_some_and(|answer| answer != ProbeAnswer::Refused)
 }
 
 #[cfg(test)]
@@ -149,7 +163,9 @@ mod tests {
         let probe = |addresses, must_respond| first_answer(Arc::new(TokioNet), addresses, must_respond);
         assert_eq!(probe(vec![frozen_address.clone()], false).await, Some(ProbeAnswer::Accepted));
         assert_eq!(probe(vec![frozen_address.clone()], true).await, None);
-        assert_eq!(probe(vec![frozen_address, running_address], true).await, Some(ProbeAnswer::Responded));
+        assert_eq!(probe(vec![frozen_address.clone(), running_address], true).await, Some(ProbeAnswer::Responded));
+        drop(frozen);
+        assert_eq!(probe(vec![frozen_address], false).await, Some(ProbeAnswer::Refused));
     }
 
     #[tokio::test(start_paused = true)]

@@ -127,6 +127,12 @@ pub(crate) fn reports_failure(gossip: &GossipState) -> bool {
     about(gossip).is_some_and(|about| about.failed)
 }
 
+/// Whether the cluster is known to have neither endpoints nor demand.
+pub(crate) fn is_empty(gossip: &GossipState) -> bool {
+    let is_unused = |id| gossip.counts(id).all(|(.., it)| it.total == 0) && gossip.demand(id).all(|(_, it)| it <= 0.0);
+    gossip.complete() && gossip.services().all(is_unused)
+}
+
 fn zone_state(counts: &proto::Counts, before: Option<&Fact>, now: Instant) -> Fact {
     let proto::Counts { total, ready, draining, ready_weight, capacity, recovering_millis } = *counts;
     // Clamp impossible counts: ready and draining endpoints cannot exceed the total.

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use jiff::Timestamp;
 use portolan_federation::exchange::{Entries, Exchange};
-use portolan_topology::names::ClusterName;
+use portolan_topology::names::{ClusterName, Locality, ServiceId};
 use portolan_topology::view::Liveness;
 use serde::{Deserialize, Serialize};
 
@@ -17,6 +17,8 @@ const MAX_MESSAGE: usize = 300;
 
 /// The kind of a cluster that does not know its own endpoints.
 pub const SOURCE_STALE: &str = "source_stale";
+/// The kind of a name whose calls suddenly fail.
+pub const ERRORS_RISING: &str = "errors_rising";
 
 /// Something that is going wrong in a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,6 +32,12 @@ pub struct Incident {
     pub message: String,
     /// When that cluster first listed it, by its own clock.
     pub since: Timestamp,
+    /// The service, if it concerns exactly one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub service: Option<ServiceId>,
+    /// The destination of the paths that it is about.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub locality: Option<Locality>,
 }
 
 impl Incident {
@@ -37,7 +45,20 @@ impl Incident {
     #[must_use]
     pub fn new(cluster: ClusterName, kind: &str, message: &str, since: Timestamp) -> Self {
         let printable = |text: &str| text.chars().filter(|it| !it.is_control()).take(MAX_MESSAGE).collect();
-        Self { cluster, kind: printable(kind), message: printable(message), since }
+        Self { cluster, kind: printable(kind), message: printable(message), since, service: None, locality: None }
+    }
+
+    /// Whether it is about the paths to `locality`. A cluster behind gateways is one destination.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_at(&self, locality: &Locality) -> bool {
+        self.locality.as_ref().is_some_and(|it| it == locality || (it.zone.is_none() && it.cluster == locality.cluster))
+    }
+
+    /// Whether calls to `service` may fail in `locality` because of it.
+    pub(crate) fn affects(&self, service: &ServiceId, locality: &Locality) -> bool {
+        let is_there = self.cluster == locality.cluster && [SOURCE_STALE, ERRORS_RISING].contains(&&*self.kind);
+        (is_there || self.is_at(locality)) && self.service.as_ref().is_none_or(|it| it == service)
     }
 }
 
@@ -58,7 +79,11 @@ pub fn elsewhere(exchange: &Exchange, inputs: &Inputs) -> Vec<Incident> {
 /// A cluster speaks only for itself, and its text is shown in terminals.
 fn read(cluster: &ClusterName, entries: &Entries) -> impl Iterator<Item = Incident> {
     let incidents = entries.values().take(MAX_INCIDENTS).filter_map(|record| serde_json::from_slice(record).ok());
-    incidents.map(|it: Incident| Incident::new(cluster.clone(), &it.kind, &it.message, it.since))
+    incidents.map(|Incident { kind, message, since, service, locality, .. }| Incident {
+        service,
+        locality,
+        ..Incident::new(cluster.clone(), &kind, &message, since)
+    })
 }
 
 /// For each other cluster whose endpoints are not known to be current, why a prediction about it may be wrong.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use jiff::Timestamp;
+use portolan_core::catalog::LiveCatalog;
 use portolan_core::measurement::{Measurement, Measurements, Subject};
 use portolan_federation::Federation;
 use portolan_federation::clock;
@@ -13,6 +14,7 @@ use portolan_topology::names::{ClusterName, NodeName};
 use portolan_topology::policy::Scope;
 use portolan_topology::topology::Topology;
 use portolan_xds::lrs::drains::DrainMeter;
+use portolan_xds::resources::target::Target;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -48,11 +50,20 @@ fn is_placed(scope: &Scope, topology: &Topology) -> bool {
     !matches!(scope, Scope::Zone(_)) || localities.flatten().any(|locality| scope.contains(&locality))
 }
 
+/// Whether some client of `cluster` is sent to `scope` by that name. A Pod's name may mean any Pod of its service.
+fn leads_to(catalog: &LiveCatalog, topology: &Topology, cluster: &ClusterName, target: &Target, scope: &Scope) -> bool {
+    let zones = topology.cluster(cluster).into_iter().flat_map(|it| &it.zones);
+    let plans = zones.filter_map(|zone| catalog.explain(&target.name.query(topology.locality(cluster, Some(zone))?)));
+    let mut planned = plans.flat_map(|it| it.plan.priorities).flatten().filter(|it| scope.contains(&it.locality));
+    planned.any(|it| it.share > 0.0 || target.host.is_some())
+}
+
 /// `last_run` is a time at which this replica ran before. Its clients then keep calling by their old plans until they
 /// reconnect, and their backoff may be as long as the outage.
 pub(crate) async fn run(
     cluster: ClusterName,
     federation: Arc<Federation>,
+    catalog: Arc<LiveCatalog>,
     meter: Arc<DrainMeter>,
     last_run: Option<Timestamp>,
     slot: watch::Sender<Arc<Measurements>>,
@@ -63,7 +74,7 @@ pub(crate) async fn run(
     let mut summaries = Summaries::new(TOPIC, cluster.clone(), federation.clone());
     loop {
         let set = policy.borrow().clone();
-        let subjects = Subject::all(&set, clock::now());
+        let subjects = Subject::all(&set, federation.clock().now());
         let own = if subjects.is_empty() { Vec::new() } else { meter.reporters() };
         let payload: Bytes = own.iter().flat_map(|client| client.to_be_bytes()).collect();
         exchange.share(REPORTERS, (!own.is_empty()).then(|| (REPORTERS.to_owned(), payload)).into_iter().collect());
@@ -75,7 +86,8 @@ pub(crate) async fn run(
         let topology = federation.full_topology();
         let unknown = subjects.iter().filter(|(_, it)| !is_placed(&it.scope, &topology));
         let unknown: BTreeMap<_, _> = unknown.map(|(key, it)| (key.clone(), it.scope.clone())).collect();
-        let mut measured = meter.measure(&topology, &cluster, subjects, &reporters);
+        let leads_to = |target: &Target, scope: &Scope| leads_to(&catalog, &topology, &cluster, target, scope);
+        let mut measured = meter.measure(&topology, &cluster, subjects, &reporters, leads_to);
         for (key, measurement) in &mut measured {
             measurement.provisional |= Instant::now() < reconnected;
             if let Some(scope) = unknown.get(key) {

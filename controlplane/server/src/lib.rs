@@ -15,6 +15,7 @@ pub mod feedback;
 #[allow(clippy::unwrap_used, reason = "test fixtures, where a panic fails the test")]
 pub mod fixtures;
 mod networks;
+mod questions;
 mod run;
 mod summaries;
 pub mod topology_file;

@@ -88,7 +88,9 @@ pub(crate) async fn samples(topology: Arc<Topology>) -> Samples {
     let event = ListEvent { cluster: b.clone(), port, list: Some((list, "1".to_owned())) };
     let list = frames::list(&event, &origin_of(&topology, &b));
     let all = [frames::all_values(&b, &a.merger.gossip()[&b]), a.states_frame(now), list, frames::clients(&a.total())];
-    let frames = all.map(|frame| FollowResponse { sender: None, frame: Some(frame) }.encode_length_delimited_to_vec());
+    let frames = all.map(|frame| {
+        FollowResponse { frame: Some(frame), ..FollowResponse::default() }.encode_length_delimited_to_vec()
+    });
     a.lists.receive(event, None, now);
     a.writes.all_changed(b);
     a.save();

@@ -4,12 +4,13 @@ use portolan_topology::names::ClusterName;
 use tokio::time::Instant;
 
 use super::Coordinator;
-use crate::probe;
+use crate::{probe, remote};
 
 impl Coordinator {
     /// Begins the rounds of probes that are due.
     pub(super) fn probe(&mut self, now: Instant) {
         for cluster in self.detector.due_probes(now) {
+            self.detector.monitor.set_empty(&cluster, self.merger.gossip().get(&cluster).is_some_and(remote::is_empty));
             let addresses = self.addresses_of(&cluster);
             let net = self.net.clone();
             self.probes.spawn(async move { (cluster, probe::round(net, addresses).await) });

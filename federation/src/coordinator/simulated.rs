@@ -170,6 +170,7 @@ pub(super) fn unconnected(
         gossip,
         refusals: Arc::new(Refusals::new("peer")),
         usage: Arc::default(),
+        clock: Default::default(),
         remembered: memory.lookup(),
         stop: CancellationToken::new(),
         fleet: watch::Sender::default(),

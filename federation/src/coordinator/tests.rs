@@ -167,6 +167,7 @@ impl Simulation {
             gossip,
             refusals: Arc::new(Refusals::new("peer")),
             usage: Arc::default(),
+            clock: Default::default(),
             remembered: memory.lookup(),
             stop: CancellationToken::new(),
             fleet: watch::Sender::default(),

@@ -106,6 +106,12 @@ impl<O: Ord> Snapshot<O> {
         self.owners.contains_key(owner)
     }
 
+    /// Everyone whose entries have arrived.
+    #[doc(hidden)]
+    pub fn owners(&self) -> impl Iterator<Item = &O> {
+        self.owners.keys()
+    }
+
     /// The entries of one owner in `topic`, if it has any. Snapshots share the allocation while the entries are unchanged.
     #[must_use]
     pub fn get(&self, owner: &O, topic: &str) -> Option<&Arc<Entries>> {

@@ -1,7 +1,8 @@
 //! The emptiness guard: decides how a newer version of an endpoint list replaces the held one. Pure.
 //!
 //! A list is trusted, whatever its size, if its publisher's source was synced and its stamp matches the gossiped state.
-//! Any other may add endpoints but not remove them. Endpoints removed in bulk stay briefly as a last resort, not ready.
+//! Any other may add endpoints but not remove them. Endpoints removed in bulk stay briefly as a last resort. Those
+//! that were ready count as terminating, so they get calls only while nothing else is ready.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -181,7 +182,8 @@ impl HeldList {
         for (zone, endpoint) in self.leaving.keys() {
             let zone = endpoints.entry(zone.clone()).or_default();
             let at = zone.partition_point(|other| other.address < endpoint.address);
-            zone.insert(at, Endpoint { health: Health::NotReady, ..endpoint.clone() });
+            let health = if endpoint.health == Health::Ready { Health::Draining } else { Health::NotReady };
+            zone.insert(at, Endpoint { health, ..endpoint.clone() });
         }
         let last_resort = self.leaving.keys().map(|(zone, endpoint)| (zone.clone(), endpoint.address)).collect();
         Arc::new(RemoteList { endpoints: endpoints.into(), last_resort, ..*self.list.shared })
@@ -262,7 +264,7 @@ mod tests {
             })
             .collect()
         };
-        (of(Health::Ready), of(Health::NotReady))
+        (of(Health::Ready), of(Health::Draining))
     }
 
     fn with(hosts: &[u8], now: Instant) -> HeldList {

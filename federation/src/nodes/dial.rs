@@ -17,6 +17,7 @@ use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Status, Streaming};
 
 use super::{MESSAGE, NeedsSlot, ReplicaEvent, frames};
+use crate::clock::Weight;
 use crate::net::Net;
 use crate::peers::{DialError, HEARTBEAT, SILENCE, Shared, error_chain};
 use crate::policy;
@@ -183,6 +184,17 @@ impl Follow {
         }
     }
 
+    /// What the replica's clock counts for.
+    fn weight(&self, is_publishing: bool) -> Weight {
+        if is_publishing && !self.shared.replicas.publishing() {
+            Weight::Publisher
+        } else if self.shared.topology.borrow().clusters().nth(1).is_none() {
+            Weight::Vote
+        } else {
+            Weight::Witness
+        }
+    }
+
     async fn take(&self, channel: &Channel, response: proto::FollowResponse) -> Result<(), Status> {
         let sender = response.sender.unwrap_or_default();
         if sender.node != self.node.as_str() {
@@ -192,6 +204,9 @@ impl Follow {
         let event = match response.frame {
             Some(Frame::Standing(status)) => {
                 let newest = status.newest.unwrap_or_default();
+                if let Some(clock) = response.clock {
+                    self.shared.clock.hear(format!("replica {}", self.node), self.weight(status.publishing), clock);
+                }
                 self.shared.replicas.set_up(&self.node, Some(Up { channel: channel.clone(), status }));
                 ReplicaEvent::Status { newest }
             }
@@ -327,6 +342,7 @@ mod tests {
             gossip: mpsc::channel(1).0,
             refusals: Arc::new(Refusals::new("peer")),
             usage: Arc::default(),
+            clock: Default::default(),
             remembered: Box::new(|_| None),
             stop: CancellationToken::new(),
             fleet: watch::Sender::default(),

@@ -208,7 +208,8 @@ impl Stream<'_> {
                 },
             };
             for frame in frames {
-                let response = proto::FollowResponse { sender: Some(self.shared.sender()), frame: Some(frame) };
+                let clock = matches!(frame, Frame::Standing(_)).then(|| self.shared.clock.to_proto());
+                let response = proto::FollowResponse { sender: Some(self.shared.sender()), frame: Some(frame), clock };
                 if self.out.send(Ok(response)).await.is_err() {
                     return Status::unavailable("the stream is closed");
                 }

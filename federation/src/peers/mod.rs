@@ -28,6 +28,7 @@ pub(crate) use policy::{PeerCourier, PolicyService};
 pub(crate) use server::{PeerService, identity};
 pub(crate) use tunnel::keep_tunnels;
 
+use crate::clock::Agreed;
 use crate::fleet::Fleet;
 use crate::identity::IdentityError;
 use crate::proto;
@@ -63,6 +64,7 @@ pub(crate) struct Shared {
     pub(crate) gossip: mpsc::Sender<(ClusterName, Bytes)>,
     pub(crate) refusals: Arc<Refusals>,
     pub(crate) usage: budget::Usage,
+    pub(crate) clock: Agreed,
     /// The newest publisher of each cluster, for our hello.
     pub(crate) remembered: Remembered,
     /// Ends the streams, whose tasks outlive the server's task.
@@ -91,8 +93,8 @@ impl Shared {
     }
 
     pub(crate) fn heartbeat(&self, to: &ClusterName) -> proto::GossipFrame {
-        let remembered = (self.remembered)(to);
-        self.frame(proto::gossip_frame::Frame::Heartbeat(proto::Heartbeat { remembered }))
+        let (remembered, clock) = ((self.remembered)(to), Some(self.clock.to_proto()));
+        self.frame(proto::gossip_frame::Frame::Heartbeat(proto::Heartbeat { remembered, clock }))
     }
 
     /// Returns the peer's cluster, if it is another one in the topology and `sender` matches its certificate.

@@ -9,6 +9,7 @@ use tonic::{Status, Streaming};
 
 use super::links::{Claim, End};
 use super::{HEARTBEAT, PeerEvent, SILENCE, Shared, compression};
+use crate::clock::Weight;
 use crate::proto::GossipFrame;
 use crate::proto::gossip_frame::Frame;
 use crate::tls::PeerIdentity;
@@ -90,7 +91,12 @@ async fn receive(
             let _ = shared.gossip.try_send((cluster.clone(), message));
             PeerEvent::Heard { cluster, remembered: None }
         }
-        Some(Frame::Heartbeat(heartbeat)) => PeerEvent::Heard { cluster, remembered: heartbeat.remembered },
+        Some(Frame::Heartbeat(heartbeat)) => {
+            if let Some(clock) = heartbeat.clock {
+                shared.clock.hear(format!("cluster {cluster}"), Weight::Vote, clock);
+            }
+            PeerEvent::Heard { cluster, remembered: heartbeat.remembered }
+        }
         // An unknown kind of frame from a newer peer also counts as a heartbeat.
         None => PeerEvent::Heard { cluster, remembered: None },
     };

@@ -50,6 +50,7 @@ fn shared(
         gossip,
         refusals: Arc::new(Refusals::new("peer")),
         usage: Arc::default(),
+        clock: Default::default(),
         remembered: Box::new(|_| Some(proto::Publisher { epoch: 4, incarnation: 2 })),
         stop: CancellationToken::new(),
         fleet: watch::Sender::default(),

@@ -309,7 +309,7 @@ impl<'de> Deserializer<'de> for NodeReader<'_> {
     ) -> Result<V::Value, ReadError> {
         match &self.node.value {
             Value::Text(text) => visitor.visit_enum(StrDeserializer::new(text)),
-            Value::Mapping(entries) if let [(key, value)] = entries.as_slice() => {
+            Value::Mapping(entries) if let [(key, value)] = &entries[..] => {
                 visitor.visit_enum(Variant { key, content: self.of(value) })
             }
             _ => Err(self.wrong(one_of(variants.iter().copied()))),

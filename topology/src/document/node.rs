@@ -28,6 +28,7 @@ impl Key {
     }
 }
 
+/// A file may have millions, so none has spare capacity.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Value {
     Null,
@@ -35,9 +36,9 @@ pub(super) enum Value {
     Signed(i64),
     Unsigned(u64),
     Float(f64),
-    Text(String),
-    List(Vec<Node>),
-    Mapping(Vec<(Key, Node)>),
+    Text(Box<str>),
+    List(Box<[Node]>),
+    Mapping(Box<[(Key, Node)]>),
 }
 
 impl Value {
@@ -89,7 +90,7 @@ impl<'de> Deserialize<'de> for Node {
 impl<'de> Deserialize<'de> for Key {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let spanned = serde_saphyr::Spanned::<String>::deserialize(deserializer)?;
-        Ok(Self(Node { value: Value::Text(spanned.value), span: span_of(spanned.referenced) }))
+        Ok(Self(Node { value: Value::Text(spanned.value.into()), span: span_of(spanned.referenced) }))
     }
 }
 
@@ -133,11 +134,11 @@ impl<'de> Visitor<'de> for ValueVisitor {
     }
 
     fn visit_str<E>(self, value: &str) -> Result<Value, E> {
-        Ok(Value::Text(value.to_owned()))
+        Ok(Value::Text(value.into()))
     }
 
     fn visit_string<E>(self, value: String) -> Result<Value, E> {
-        Ok(Value::Text(value))
+        Ok(Value::Text(value.into()))
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
@@ -145,7 +146,7 @@ impl<'de> Visitor<'de> for ValueVisitor {
         while let Some(item) = items.next_element()? {
             list.push(item);
         }
-        Ok(Value::List(list))
+        Ok(Value::List(list.into()))
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Value, A::Error> {
@@ -153,6 +154,6 @@ impl<'de> Visitor<'de> for ValueVisitor {
         while let Some(entry) = entries.next_entry()? {
             mapping.push(entry);
         }
-        Ok(Value::Mapping(mapping))
+        Ok(Value::Mapping(mapping.into()))
     }
 }

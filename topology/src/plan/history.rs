@@ -302,6 +302,20 @@ impl History {
         }
     }
 
+    /// Converts its times to another clock.
+    pub(super) fn convert(&mut self, convert: impl Fn(&mut Duration)) {
+        let recovery = self.recovery.as_mut().map(|recovery| match recovery {
+            Recovery::Down { since } | Recovery::Held { since } | Recovery::Done { since } => since,
+            Recovery::Ramping(ramp) => &mut ramp.since,
+        });
+        let outage = self
+            .outage
+            .iter_mut()
+            .flat_map(|Outage { from, until }| Some(from).filter(|from| !from.is_zero()).into_iter().chain(until));
+        let draining = self.draining.as_mut().map(|draining| &mut draining.ramp.since);
+        recovery.into_iter().chain(outage).chain(draining).chain(&mut self.restored).for_each(convert);
+    }
+
     /// Rebases the history on the new process's clock: drains in progress count as complete, a hold-down restarts, and
     /// a recovery ramp starts at its floor.
     pub(super) fn after_restart(&mut self, now: Duration) {

@@ -105,6 +105,17 @@ impl Paced {
         resumed
     }
 
+    /// Converts state from another process, whose clock read `theirs` when this one read `ours`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn converted(mut self, theirs: Duration, ours: Duration) -> Self {
+        let convert = |time: &mut Duration| *time = time.saturating_add(ours).saturating_sub(theirs);
+        self.histories.iter_mut().for_each(|history| history.convert(convert));
+        let returning = self.returning.as_mut().map(|it| &mut it.since);
+        [&mut self.moved].into_iter().chain(&mut self.drifting).chain(returning).for_each(convert);
+        Self { saturated: None, surge: self.surge.ended(), ..self }
+    }
+
     /// Whether a restart would continue from both in the same way. Standby localities and timers have no effect on that.
     #[must_use]
     pub fn resumes_like(&self, other: &Self) -> bool {

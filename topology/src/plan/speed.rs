@@ -113,7 +113,7 @@ pub(super) fn is_return(changes: &[Change<'_>]) -> bool {
 #[serde(rename_all = "camelCase")]
 pub(super) struct Return {
     /// Since when there has been room.
-    since: Duration,
+    pub(super) since: Duration,
     /// The share for which there has been room all that time, less what has returned.
     share: f64,
 }

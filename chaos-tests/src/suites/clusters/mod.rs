@@ -27,7 +27,7 @@ const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/clusters");
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// In the order in which they run. The part before the colon names a function of `checks.sh`, and the check's report.
-const CHECKS: [&str; 19] = [
+const CHECKS: [&str; 20] = [
     "images: the Dockerfile builds on stand-ins for its base images",
     "guide: the commands of docs/kubernetes.md end in a failover",
     "silent-node: clients lose at most 10 s of calls, or 30 s with their replica",
@@ -38,6 +38,7 @@ const CHECKS: [&str; 19] = [
     "silent-cluster: traffic leaves within 10 s, and returns with the cluster",
     "topology-change: every replica reloads it, and no call fails",
     "certificate-rotation: every replica reloads it, and no call fails",
+    "ca-rotation: no call fails through the documented steps, and new connections work after each",
     "autoscaling: an HPA scales the standby cluster before the other loses its backends",
     "autoscaling-control: without the signal, the standby cluster is overloaded",
     "migration: no call fails from kube-proxy to failover and back",

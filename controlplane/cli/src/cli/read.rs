@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use anyhow::Context as _;
 use clap::Args;
 use portolan_server::admin::model::{
-    Clients, ClusterExplained, Endpoints, Explained, Extended, Loads, PlanBasis, Status,
+    Clients, ClusterExplained, Endpoints, Explained, Extended, Loads, LoadsCoverage, PlanBasis, Status,
 };
 use portolan_topology::names::ClusterName;
 use portolan_topology::policy::Scope;
@@ -94,7 +94,11 @@ pub(super) struct LoadsOf {
 
 impl LoadsOf {
     pub(super) fn run(&self) -> Result<(), Failure> {
-        self.read.show::<Loads>(&format!("/api/v1/loads/{}", self.service), Parameters::default(), render::loads)
+        self.read.show::<Extended<Loads, LoadsCoverage>>(
+            &format!("/api/v1/loads/{}", self.service),
+            Parameters::default(),
+            render::loads,
+        )
     }
 }
 

@@ -72,7 +72,13 @@ fn cluster_row(cluster: &ClusterShown, extension: &Extension, wide: bool) -> Vec
         state(cluster, extension).to_owned(),
         cluster.heard_ms.filter(|_| plane.lagging_ms.is_none()).map_or(NONE.to_owned(), age),
         format!("{}/{}", cluster.ready, cluster.total),
-        cluster.utilization_percent.map_or(NONE.to_owned(), |percent| format!("{percent}%")),
+        // A server before 0.1.3 only has the figure for the cluster's own demand.
+        extension
+            .received
+            .get(&cluster.name)
+            .map(|it| it.percent)
+            .or(cluster.utilization_percent)
+            .map_or(NONE.to_owned(), |percent| format!("{percent}%")),
         policy,
         cluster.topology.clone().unwrap_or_else(|| NONE.to_owned()),
         list(plane.versions),

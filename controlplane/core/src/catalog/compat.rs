@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::Waker;
 
 use jiff::Timestamp;
@@ -268,14 +268,22 @@ impl Answers {
 pub(super) struct Slot {
     pub(super) publisher: Publisher,
     released: Option<watch::Sender<Served>>,
+    /// Whether it has had a subscriber since the last sweep.
+    pub(super) was_subscribed: bool,
+    /// Keeps it without one.
+    pub(super) hold: Weak<()>,
 }
 
 impl Slot {
     pub(super) fn new(served: model::Served) -> Self {
-        Self { publisher: Publisher::new(served), released: None }
+        Self { publisher: Publisher::new(served), released: None, was_subscribed: false, hold: Weak::new() }
     }
 
     pub(super) fn is_watched(&self) -> bool {
+        self.is_subscribed() || self.hold.strong_count() > 0
+    }
+
+    pub(super) fn is_subscribed(&self) -> bool {
         self.publisher.has_subscribers() || self.released.as_ref().is_some_and(|it| it.receiver_count() > 0)
     }
 

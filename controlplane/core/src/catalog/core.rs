@@ -1,6 +1,7 @@
 //! The catalog's state machine: subscribed queries, their plans, and which services to replan after a change. Pure and
 //! synchronous: the caller passes in snapshots and time, and answers are published to their subscribers.
 
+mod adoption;
 mod changes;
 mod excerpt;
 mod inspect;
@@ -19,16 +20,17 @@ use std::time::Duration;
 use portolan_topology::changes::Selection;
 use portolan_topology::flat_map::FlatMap;
 use portolan_topology::names::ServiceId;
-use portolan_topology::plan::Plan;
+use portolan_topology::plan::{Paced, Plan};
 use portolan_topology::policy::model::Effective;
 use portolan_topology::pool::Pool;
 
+pub use self::adoption::MovingPlans;
 pub use self::inspect::{Explanation, Listed, intended};
 pub(super) use self::keys::Key;
 pub use self::keys::PlanKey;
 pub(super) use self::pacing::Remembered;
 use self::reconcile::Rotation;
-pub use self::subscriptions::Subscription;
+pub use self::subscriptions::{Hold, Subscription};
 pub(super) use self::timers::{since_epoch, timestamp};
 use super::backlog::Backlog;
 use super::call::Call;
@@ -65,6 +67,8 @@ pub(super) struct Core {
     backends: BTreeMap<ServiceId, BTreeSet<ServiceId>>,
     pub(super) plans: Plans,
     remembered: HashMap<Key, Remembered>,
+    /// Replaces the ramp state of these plans at their next step. `None` means that they are at rest.
+    adopted: HashMap<Key, Option<Paced>>,
     /// The policy of the service that was planned last, for the next one to share.
     last_policy: Arc<Effective>,
     shared_plans: Pool<Plan>,
@@ -106,6 +110,7 @@ impl Core {
                     (key, Remembered { paced: paced.paced().resumed(now).into(), used })
                 })
                 .collect(),
+            adopted: HashMap::new(),
             last_policy: Arc::default(),
             shared_plans: Pool::default(),
             shared_ramps: Ramps::default(),

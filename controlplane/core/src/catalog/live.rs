@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::call::{Call, RouteTable};
-use super::core::{Core, Explanation, Listed, PlanKey, Subscription, since_epoch};
+use super::core::{Core, Explanation, Hold, Listed, MovingPlans, PlanKey, Subscription, since_epoch};
 use super::distinct::Duplicate;
 use super::drain_history::DrainHistory;
 use super::findings::{Controls, Findings};
@@ -431,6 +431,27 @@ impl LiveCatalog {
         let receiver = self.step(|core, now| core.watch(query, now));
         self.asked.notify_one();
         receiver
+    }
+
+    /// Plans `call` for the clients of another replica.
+    #[doc(hidden)]
+    pub fn hold(&self, call: &Call) -> Hold {
+        let hold = self.step(|core, now| core.hold(call, now));
+        self.asked.notify_one();
+        hold
+    }
+
+    /// The hold-downs and ramps in progress, for another replica.
+    #[doc(hidden)]
+    pub fn moving_plans(&self) -> MovingPlans {
+        self.core.lock().moving_plans(self.clock.now())
+    }
+
+    /// Continues the hold-downs and ramps of another replica, and ends any others.
+    #[doc(hidden)]
+    pub fn adopt(&self, plans: MovingPlans) {
+        self.step(|core, now| core.adopt(plans, now));
+        self.asked.notify_one();
     }
 
     /// The plan that is or would be served for `call`, without subscribing to it.

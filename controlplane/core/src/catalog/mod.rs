@@ -71,7 +71,7 @@ pub use self::core::{Explanation, Listed, PlanKey};
 pub mod model {
     pub use super::answer::{Served, ServedService, Warming};
     pub use super::compat::Answers;
-    pub use super::core::intended;
+    pub use super::core::{Hold, MovingPlans, intended};
     pub use super::drain_history::DrainHistory;
     pub use super::endpoints::Endpoints;
     pub use super::inputs::Inputs;

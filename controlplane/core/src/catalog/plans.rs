@@ -144,6 +144,11 @@ impl Plans {
         self.needed.get(port).map(|(since, _)| *since)
     }
 
+    /// The plans that change with time.
+    pub(super) fn moving(&self) -> impl Iterator<Item = &Key> {
+        self.wakes.iter().map(|(_, key)| key)
+    }
+
     /// When the first plan is due.
     pub(super) fn next_wake(&self) -> Option<Duration> {
         self.wakes.first().map(|(at, _)| *at)

@@ -11,6 +11,7 @@ use super::call::legs::Legs;
 use super::core::PlanKey;
 use super::planner::Planner;
 use super::served::PortRef;
+use super::usage::{Usage, Usages};
 use super::what_if::split_flows;
 
 /// Where the planner sends the demand that clusters report.
@@ -39,6 +40,29 @@ impl Planner {
             omitted_services: omitted.len(),
             omitted_demand: omitted.iter().fold(0.0, |sum, (_, demand)| sum + demand),
         }
+    }
+
+    /// For each cluster, the service that fills the largest fraction of its capacity there. It plans the `most` services whose
+    /// demand is highest for their smallest cluster.
+    pub fn fullest(&self, usages: &Usages, now: Duration, most: usize) -> BTreeMap<ClusterName, (ServiceId, f64)> {
+        let capacity = |usage: &Usage| usage.capacity.filter(|capacity| *capacity > 0.0);
+        let mut bounds = Vec::from_iter(usages.iter().filter_map(|(service, clusters)| {
+            let demand: f64 = clusters.values().filter_map(|it| it.demand).sum();
+            Some((service, clusters, demand / clusters.values().filter_map(capacity).reduce(f64::min)?))
+        }));
+        bounds.sort_by(|a, b| b.2.total_cmp(&a.2));
+        let mut fullest: BTreeMap<ClusterName, (ServiceId, f64)> = BTreeMap::new();
+        for (service, clusters, _) in bounds.into_iter().take(most) {
+            let rates = self.rates(std::slice::from_ref(service), now, |_, _| vec![service.clone()]);
+            for (cluster, capacity) in clusters.iter().filter_map(|(name, usage)| Some((name, capacity(usage)?))) {
+                let received = rates.iter().filter(|((_, to), _)| to.cluster == *cluster).map(|(_, rate)| rate);
+                let fraction = received.fold(0.0, |sum, rate| sum + rate) / capacity;
+                if fullest.get(cluster).is_none_or(|(_, highest)| fraction > *highest) {
+                    fullest.insert(cluster.clone(), (service.clone(), fraction));
+                }
+            }
+        }
+        fullest
     }
 
     /// The planned calls to `service` and to the backends of its routes.

@@ -2,6 +2,7 @@
 
 mod cases;
 mod clients;
+mod doubts;
 mod failover_demand;
 pub mod model;
 mod service;
@@ -29,6 +30,7 @@ use super::call::legs::Legs;
 use super::crossing;
 use super::model::Inputs;
 use super::planner::Planner;
+use crate::incidents::Incident;
 use crate::networks::{Obstacle, behind_gateways};
 use crate::overrides::{Active, Effect, LocalOverride};
 
@@ -57,6 +59,8 @@ pub struct Context {
     pub exported: Arc<LocalServices>,
     /// The local overrides of all clusters.
     pub overrides: Vec<LocalOverride>,
+    /// The incidents of all clusters.
+    pub incidents: Vec<Incident>,
 }
 
 /// Why a prediction failed.
@@ -127,6 +131,7 @@ fn predict(
             // Demand is not reported by port or dialed name, so each gets all of it, and the worst represents the service.
             let predictions = called.iter_mut().map(|(before, after)| after.compare(before, change, question.detail));
             let Some(mut prediction) = predictions.min_by_key(|it| std::cmp::Reverse(it.after.outcome)) else { break };
+            prediction.doubts = doubts::of(&prediction, inputs, &context.incidents);
             prediction.localities.iter().for_each(|row| add(totals, row));
             if !question.detail && prediction.after.outcome == Outcome::Ok {
                 prediction.localities = Vec::new();

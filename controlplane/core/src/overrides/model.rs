@@ -146,14 +146,18 @@ impl Active {
         })
     }
 
-    /// `modes` with the mechanisms that are suspended for `service` set to [`Mode::Off`].
+    /// `modes` with the mechanisms that are suspended for `service` only observed.
     pub(crate) fn modes(&self, service: &ServiceId, mut modes: Modes) -> Modes {
+        let observed = |mode| if mode == Mode::Off { mode } else { Mode::Observe };
         for spec in self.0.iter().filter(|spec| spec.applies_to(service)) {
             match spec.effect {
                 Effect::Suspension { mechanism: Mechanism::PathHealth } => {
-                    (modes.unreachable, modes.degraded) = (Mode::Off, Mode::Off);
+                    (modes.unreachable, modes.degraded) = (observed(modes.unreachable), observed(modes.degraded));
+                    modes.outages_only = false;
                 }
-                Effect::Suspension { mechanism: Mechanism::CapacityEstimate } => modes.capacity = Mode::Off,
+                Effect::Suspension { mechanism: Mechanism::CapacityEstimate } => {
+                    modes.capacity = observed(modes.capacity)
+                }
                 Effect::Drain { .. } => {}
             }
         }
@@ -234,7 +238,7 @@ pub(crate) mod tests {
         let of = |service: &str| {
             let service = service.parse().unwrap();
             let modes = active.modes(&service, Modes::default());
-            let off = [modes.unreachable, modes.degraded, modes.capacity].map(|mode| mode == Mode::Off);
+            let off = [modes.unreachable, modes.degraded, modes.capacity].map(|mode| mode == Mode::Observe);
             (active.drains(&service).map(|drain| drain.name).collect::<Vec<_>>().join(" "), off)
         };
         assert_eq!(of("cart.shop"), ("local/zone-a local/zone-b".to_owned(), [true, true, false]));

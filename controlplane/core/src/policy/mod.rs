@@ -18,7 +18,6 @@ use std::cell::OnceCell;
 use std::sync::Arc;
 
 use portolan_federation::Federation;
-use portolan_federation::clock;
 use portolan_federation::policy::Policy;
 use portolan_topology::names::ClusterName;
 use portolan_topology::policy::DrainSpec;
@@ -55,6 +54,11 @@ impl PolicyService {
     /// The replicated store.
     pub fn raft(&self) -> &Policy {
         self.federation.policy()
+    }
+
+    /// The time by which Drains start and end.
+    pub fn now(&self) -> jiff::Timestamp {
+        self.federation.clock().now()
     }
 
     /// Fails unless the topology lets this cluster change policy. The Raft leader also checks this.
@@ -106,7 +110,7 @@ impl PolicyService {
         let callers = OnceCell::new();
         let callers = &|| callers.get_or_init(|| self.callers(&inputs));
         let history = |key: &str| policy.machine().changes().filter(|change| change.key == key).cloned().collect();
-        let (nacked, now) = (self.federation.nacked(), clock::now());
+        let (nacked, now) = (self.federation.nacked(), self.now());
         let mismatches = &self.agreement.clusters();
         let measurements = self.measurements.borrow().clone();
         let measured = &|spec: &DrainSpec, cluster: &ClusterName| {

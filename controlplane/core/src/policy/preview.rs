@@ -1,6 +1,5 @@
 //! The policy as it would be after a write, for `what-if`.
 
-use portolan_federation::clock;
 use portolan_federation::policy::model::PolicyChange;
 use portolan_topology::policy::model::parse;
 use portolan_topology::policy::model::{PolicyObject, PolicySet, conflicts};
@@ -17,7 +16,7 @@ impl PolicyService {
         }
         let before = self.raft().applied().borrow().clone();
         let after = with_objects(&before, &objects);
-        let (conflicts, now) = (conflicts(&after), clock::now());
+        let (conflicts, now) = (conflicts(&after), self.now());
         let mut notes = Vec::new();
         for object in &objects {
             let key = object.key();

@@ -106,7 +106,7 @@ impl Known<'_> {
         conditions.push(self.unsupported(&stored.object).filter(|_| applied.status == "True").unwrap_or(applied));
         let mut drain_status = None;
         if let PolicyObject::Drain(drain) = &stored.object {
-            let since = drains_since(drain, stored, &(self.history)(key));
+            let since = drains_since(drain, (stored.revision, stored.at), &(self.history)(key));
             let progress = progress(self.inputs, (self.callers)(), self.set, drain, self.measured, since, self.now);
             let live = clusters.iter().filter(|cluster| !self.has_failed(&cluster.name));
             conditions.push(drained(&drain.spec, &progress, &programmed(stored.revision, live, self.mismatches)));

@@ -3,7 +3,6 @@
 use std::ops::Range;
 
 use jiff::Timestamp;
-use portolan_federation::clock;
 use portolan_federation::fleet::{Fleet, POLICY_ZONE_NAMES};
 use portolan_federation::policy::Outcome;
 use portolan_federation::policy::model::{Command, PolicyChange};
@@ -107,7 +106,7 @@ impl PolicyService {
         options: &WriteOptions,
         writer: Writer,
     ) -> Result<Option<Written>, Refusal> {
-        let (Writer { owner, by, token }, at) = (writer, clock::now());
+        let (Writer { owner, by, token }, at) = (writer, self.now());
         let policy = self.raft();
         let before = policy.applied().borrow().clone();
         let after = preview(&before, &change);

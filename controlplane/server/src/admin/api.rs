@@ -16,8 +16,8 @@ use serde::Deserialize;
 
 use super::Admin;
 use super::model::{
-    Clients, ClusterExplained, Endpoints, EndpointsOf, Explained, Extended, Loads, PlanBasis, ServiceTotals, Services,
-    Status,
+    Clients, ClusterExplained, Endpoints, EndpointsOf, Explained, Extended, Loads, LoadsCoverage, PlanBasis,
+    ServiceTotals, Services, Status,
 };
 
 pub(super) fn router(admin: Arc<Admin>) -> Router {
@@ -71,13 +71,19 @@ async fn endpoints(
     }))
 }
 
-async fn loads(State(admin): State<Arc<Admin>>, Path(service): Path<String>) -> Result<Json<Loads>, Refusal> {
+async fn loads(
+    State(admin): State<Arc<Admin>>,
+    Path(service): Path<String>,
+) -> Result<Json<Extended<Loads, LoadsCoverage>>, Refusal> {
     let query = admin.own_query(&service)?;
     if admin.catalog.endpoints(&query).is_none() {
         return Err(admin.unknown_service(&service, &query));
     }
-    let snapshot = admin.loads.snapshot_of(&query.service);
-    Ok(Json(super::loads::of(query.service, snapshot)))
+    let (snapshot, missing_replicas) = admin.questions.loads(&query.service).await;
+    Ok(Json(Extended {
+        base: super::loads::of(query.service, snapshot),
+        extension: LoadsCoverage { missing_replicas },
+    }))
 }
 
 pub(super) async fn explain(

@@ -9,7 +9,6 @@ use axum::{Json, Router};
 use portolan_core::measurement::Subject;
 use portolan_core::policy::Refusal;
 use portolan_core::policy::drain::drill::running;
-use portolan_federation::clock;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -33,7 +32,7 @@ struct StartOptions {
 
 async fn status(State(admin): State<Arc<Admin>>) -> Json<Status> {
     let (set, topology) = (admin.policy.raft().applied().borrow().clone(), admin.topology.borrow().clone());
-    let (drill, measurements) = (running(&set, clock::now()), admin.policy.measurements.borrow().clone());
+    let (drill, measurements) = (running(&set, admin.policy.now()), admin.policy.measurements.borrow().clone());
     let clusters = topology.clusters().map(|cluster| {
         let measured = drill.and_then(|(_, spec)| measurements.get(&(Subject::of(spec).key(), cluster.name.clone())));
         ClusterLoad { unconfirmed: measured.and_then(|(_, it)| it.doubts()), ..admin.drill_loads.of(&cluster.name) }

@@ -8,6 +8,8 @@ use jiff::{SignedDuration, Timestamp};
 use portolan_core::incidents::{self, Incident, MAX_INCIDENTS, SOURCE_STALE};
 use portolan_federation::clock;
 use portolan_topology::estimate::PathState;
+use portolan_topology::names::ClusterName;
+use portolan_xds::resources::name::ResourceName;
 use tokio::time::sleep;
 
 use super::Admin;
@@ -17,58 +19,108 @@ use super::problems::outages::is_absent;
 const INTERVAL: Duration = Duration::from_secs(2);
 /// A shorter silence of the source is a reconnection.
 const SILENCE: SignedDuration = SignedDuration::from_secs(10);
+/// A path that is suspect for less time may have had a hiccup.
+const LASTING_MS: u64 = 5_000;
 
 const PATH_AVOIDED: &str = "path_avoided";
+const PATH_UNHEALTHY: &str = "path_unhealthy";
 /// The kind of the last entry of a list that is too long.
 const MORE: &str = "more";
 
 pub(super) async fn run(admin: Arc<Admin>) {
     let mut began = BTreeMap::new();
     loop {
-        let (now, before) = (clock::now(), std::mem::take(&mut began));
-        let found = summarize(admin.stale_source(now), admin.outages.problems(), &admin.feedback.paths.borrow());
-        let incidents = found.into_iter().map(|(kind, message)| {
+        let (now, before) = (admin.policy.now(), std::mem::take(&mut began));
+        let mut all = admin.own_incidents(group_by_destination);
+        shorten(&mut all);
+        for incident in &mut all {
             // A message starts with its subject, and its figures change.
-            let key = (kind.clone(), message.split(' ').next().map(str::to_owned));
-            let since = *began.entry(key.clone()).or_insert(before.get(&key).copied().unwrap_or(now));
-            Incident::new(admin.cluster.clone(), &kind, &message, since)
-        });
-        incidents::gossip(admin.federation.exchange(), &Vec::from_iter(incidents));
+            let key = (incident.kind.clone(), incident.message.split(' ').next().map(str::to_owned));
+            incident.since = *began.entry(key.clone()).or_insert(before.get(&key).copied().unwrap_or(now));
+        }
+        incidents::gossip(admin.federation.exchange(), &all);
         sleep(INTERVAL).await;
     }
 }
 
+/// Unhealthy paths that make one incident.
+type Group<'a> = Vec<&'a PathShown>;
+
+fn group_by_destination(paths: Group<'_>) -> Vec<Group<'_>> {
+    group(paths, |path| (!is_avoided(path), path.status.destination.clone()))
+}
+
+fn group_by_service(paths: Group<'_>) -> Vec<Group<'_>> {
+    group(paths, |path| (!is_avoided(path), path.status.destination.clone(), path.service.clone()))
+}
+
+fn group<K: Ord>(paths: Group<'_>, key: fn(&PathShown) -> K) -> Vec<Group<'_>> {
+    let mut groups: BTreeMap<K, Group<'_>> = BTreeMap::new();
+    paths.into_iter().for_each(|path| groups.entry(key(path)).or_default().push(path));
+    groups.into_values().collect()
+}
+
+fn is_avoided(PathShown { status, .. }: &PathShown) -> bool {
+    status.enforced && status.state != PathState::Suspect
+}
+
 impl Admin {
-    fn stale_source(&self, now: Timestamp) -> Option<String> {
-        let source = self.source_status.borrow().clone();
-        let is_silent = source.silent_since.is_some_and(|since| now.duration_since(since) >= SILENCE);
-        is_silent.then(|| format!("{} is unreachable, so its endpoints may be outdated", source.source))
+    /// The incidents of this cluster, without a limit, and those that the others gossip.
+    pub(super) fn all_incidents(&self) -> Vec<Incident> {
+        let others = self.catalog.with_inputs(|inputs| incidents::elsewhere(self.federation.exchange(), inputs));
+        [self.own_incidents(group_by_service), others].concat()
+    }
+
+    /// Most severe first.
+    fn own_incidents(&self, group: fn(Group<'_>) -> Vec<Group<'_>>) -> Vec<Incident> {
+        let (source, paths) = (self.source_status.borrow().clone(), self.feedback.paths.borrow().clone());
+        let is_silent = source.silent_since.is_some_and(|since| clock::now().duration_since(since) >= SILENCE);
+        let stale = is_silent.then(|| format!("{} is unreachable, so its endpoints may be outdated", source.source));
+        let problems = self.wrong_clock().into_iter().chain(self.outages.problems()).collect();
+        let paths = paths.iter().filter(|PathShown { status, .. }| match status.state {
+            PathState::Suspect => status.for_ms >= LASTING_MS,
+            state => matches!(state, PathState::Degraded | PathState::Unreachable),
+        });
+        list(&self.cluster, stale, problems, group(paths.collect()), self.policy.now())
     }
 }
 
-/// The kind and message of each incident, most severe first.
-fn summarize(stale_source: Option<String>, outages: Vec<Problem>, paths: &[PathShown]) -> Vec<(String, String)> {
-    let mut avoided: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
-    for PathShown { service, status, .. } in paths {
-        if status.enforced && matches!(status.state, PathState::Degraded | PathState::Unreachable) {
-            avoided.entry(&status.destination).or_default().insert(service);
-        }
-    }
-    let avoided = avoided.into_iter().filter_map(|(destination, services)| {
-        let (first, more) = (services.first()?, services.len() - 1);
-        let more = if more > 0 { format!(" and {more} more services") } else { String::new() };
-        Some((PATH_AVOIDED.to_owned(), format!("{destination} is unreachable, failing or slow for {first}{more}")))
-    });
-    let (absent, outages): (Vec<_>, Vec<_>) = outages.into_iter().partition(|it| is_absent(&it.message));
-    let [outages, absent] = [outages, absent].map(|all| all.into_iter().map(|it| (it.kind, it.message)));
+fn list(
+    cluster: &ClusterName,
+    stale_source: Option<String>,
+    problems: Vec<Problem>,
+    paths: Vec<Group<'_>>,
+    now: Timestamp,
+) -> Vec<Incident> {
+    let incident = |kind: &str, message: &str| Incident::new(cluster.clone(), kind, message, now);
+    let of_problem = |Problem { kind, message, .. }| {
+        let mut incident = incident(&kind, &message);
+        incident.service = message.split(' ').next().and_then(|it| Some(it.parse::<ResourceName>().ok()?.service));
+        incident
+    };
+    let of_paths = |paths: Group<'_>| {
+        let (first, services) = (paths.first()?, BTreeSet::from_iter(paths.iter().map(|it| &it.service)).len());
+        let more = if services > 1 { format!(" and {} more services", services - 1) } else { String::new() };
+        let message = format!("{} for {}{more} is {}", first.status.destination, first.service, first.verdict());
+        let mut incident = incident(if is_avoided(first) { PATH_AVOIDED } else { PATH_UNHEALTHY }, &message);
+        incident.service = (services == 1).then(|| first.service.clone());
+        incident.locality = Some(first.status.destination.clone());
+        Some(incident)
+    };
+    let (absent, problems): (Vec<_>, Vec<_>) = problems.into_iter().partition(|it| is_absent(&it.message));
+    let [problems, absent] = [problems, absent].map(|all| all.into_iter().map(of_problem));
     // Predictions depend on the first, so it is never cut off.
-    let stale_source = stale_source.map(|message| (SOURCE_STALE.to_owned(), message));
-    let mut all = Vec::from_iter(stale_source.into_iter().chain(outages).chain(avoided).chain(absent));
+    let stale_source = stale_source.map(|message| incident(SOURCE_STALE, &message));
+    stale_source.into_iter().chain(problems).chain(paths.into_iter().filter_map(of_paths)).chain(absent).collect()
+}
+
+/// Cuts `all` to what is gossiped.
+fn shorten(all: &mut Vec<Incident>) {
     if all.len() > MAX_INCIDENTS {
-        all.truncate(MAX_INCIDENTS - 1);
-        all.push((MORE.to_owned(), "it has more incidents than it gossips".to_owned()));
+        all.truncate(MAX_INCIDENTS);
+        let last = &mut all[MAX_INCIDENTS - 1];
+        *last = Incident::new(last.cluster.clone(), MORE, "it has more incidents than it gossips", last.since);
     }
-    all
 }
 
 #[cfg(test)]
@@ -86,8 +138,9 @@ mod tests {
         };
         let missing = (0..10_000).map(|n| problem("no_endpoints", format!("a{n}.shop does not exist, and clients")));
         let outages = missing.chain([problem("errors_rising", "z.shop fails".to_owned())]).collect();
-        let found = summarize(Some("silent".to_owned()), outages, &[]);
-        let kinds = Vec::from_iter(found.iter().map(|(kind, _)| kind.as_str()));
+        let mut found = list(&"a".parse().unwrap(), Some("silent".to_owned()), outages, Vec::new(), Timestamp::MIN);
+        shorten(&mut found);
+        let kinds = Vec::from_iter(found.iter().map(|it| it.kind.as_str()));
         assert_eq!(kinds[..3], [SOURCE_STALE, "errors_rising", "no_endpoints"]);
         assert_eq!((kinds.len(), kinds.last()), (MAX_INCIDENTS, Some(&MORE)));
     }

@@ -100,6 +100,7 @@ impl Admin {
         metrics.extend(of_timings(self.xds.services().timings()));
         metrics.extend(traffic::of_calls(self.loads.traffic()));
         metrics.push(traffic::of_failover(&self.failover_demand.latest()));
+        metrics.push(traffic::of_failing(&self.feedback.failing.borrow()));
         let events = kind::ALL.map(|kind| (vec![("kind", kind.to_owned())], self.events.borrow().count(kind)));
         metrics.push(Metric {
             name: "portolan_events",

@@ -65,6 +65,7 @@ use crate::config::ports::Addresses;
 use crate::drill::DrillLoads;
 use crate::events::History;
 use crate::feedback::Feedback;
+use crate::questions::Questions;
 use crate::topology_file::TopologyStatus;
 
 /// The state that the admin handlers share.
@@ -92,7 +93,8 @@ pub(crate) struct Admin {
     pub(crate) xds: XdsServer,
     pub(crate) loads: Arc<LoadStore>,
     pub(crate) feedback: Feedback,
-    pub(crate) outages: Outages,
+    pub(crate) outages: Arc<Outages>,
+    pub(crate) questions: Arc<Questions>,
     pub(crate) events: watch::Receiver<History>,
     pub(crate) totals: Totals,
     pub(crate) failover_demand: failover_demand::FailoverDemand,

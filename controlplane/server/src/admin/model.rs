@@ -8,6 +8,8 @@ use portolan_core::catalog::Duplicate;
 use portolan_core::gateway::conditions::{GatewayStatus, Trouble};
 pub use portolan_core::incidents::Incident;
 use portolan_core::overrides::LocalOverride;
+pub use portolan_core::policy::drain::current::CurrentDrain;
+use portolan_federation::fleet::{INCIDENTS, VERSION};
 use portolan_federation::model::NodeShown;
 use portolan_federation::policy::Voter;
 use portolan_federation::tls::ClientCertificates;
@@ -129,6 +131,32 @@ pub struct Extension {
     /// The most severe incidents of each other cluster that is fresh. Only `status` has them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub incidents: Vec<Incident>,
+    /// The Drains that are in effect, and the restorations in progress. Only `status` has them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub drains: Vec<CurrentDrain>,
+    /// The fullest service of each cluster that has a known capacity.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub received: BTreeMap<ClusterName, Received>,
+}
+
+/// The calls that the clients of all clusters are planned to send to one service in one cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Received {
+    /// The service.
+    pub service: ServiceId,
+    /// As a percentage of its capacity there.
+    pub percent: u32,
+}
+
+/// The fields that `GET /api/v1/loads/SERVICE` adds to [`Loads`].
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct LoadsCoverage {
+    /// The replicas that did not answer, so that their clients' calls are missing.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub missing_replicas: Vec<NodeName>,
 }
 
 /// A condition that an operator must fix. It is listed until it is resolved.
@@ -232,6 +260,14 @@ impl Extension {
     /// See [`ControlPlaneShown::lagging_ms`].
     pub(crate) fn lagging_ms(&self, cluster: &ClusterName) -> Option<u64> {
         self.fleet.get(cluster)?.lagging_ms
+    }
+
+    /// The clusters that are known to run only versions which gossip no incidents.
+    pub(crate) fn without_incidents(&self) -> impl Iterator<Item = &ClusterName> {
+        let is_old = |it: &ControlPlaneShown| {
+            !it.versions.is_empty() && !it.versions.contains(VERSION) && !it.features.contains(INCIDENTS)
+        };
+        self.fleet.iter().filter(move |(_, it)| is_old(it)).map(|(name, _)| name)
     }
 }
 
@@ -466,7 +502,7 @@ pub struct ReadyOfTotal {
     pub total: u64,
 }
 
-/// `GET /api/v1/loads/SERVICE`: the load that this control plane's clients reported in the last 10 seconds.
+/// `GET /api/v1/loads/SERVICE`: the load that this cluster's clients reported in the last 10 seconds.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Loads {

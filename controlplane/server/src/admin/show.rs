@@ -12,8 +12,8 @@ use portolan_federation::model::{PolicyStanding, Role, Unreachable};
 use portolan_federation::policy::Progress;
 use portolan_federation::remote_state::RemoteCluster;
 use portolan_federation::tls::CertificateStatus;
-use portolan_topology::names::{ClusterName, ServiceId};
-use portolan_topology::service::{EndpointCounts, LocalService, Port};
+use portolan_topology::names::{ClusterName, ServiceId, ZoneName};
+use portolan_topology::service::{EndpointCounts, LocalService, LocalServices, Port};
 use portolan_topology::view::Liveness;
 use portolan_xds::xds::clients::{ClientState, SubscriptionState};
 use portolan_xds::xds::protocol::holding::SyncState;
@@ -22,11 +22,14 @@ use tokio::time::Instant;
 use super::Admin;
 use super::model::{
     CertificateShown, ClientShown, Clients, ClusterExplained, ClusterShown, ControlPlaneShown, Extended, Extension,
-    LimitShown, PlanBasis, PolicyOfCluster, PolicyShown, ReadyOfTotal, ServiceShown, ServiceTotal, ServiceTotals,
-    Services, Status, SubscriptionShown, TopologyShown, UnreachableShown,
+    LimitShown, PlanBasis, PolicyOfCluster, PolicyShown, ReadyOfTotal, Received, ServiceShown, ServiceTotal,
+    ServiceTotals, Services, Status, SubscriptionShown, TopologyShown, UnreachableShown,
 };
+use super::totals::ByZone;
 
 pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// The most services that are planned to find the fullest one of each cluster.
+const MAX_PLANNED: usize = 250;
 
 impl Admin {
     pub(super) fn status(&self) -> Extended<Status> {
@@ -42,6 +45,7 @@ impl Admin {
         for cluster in &mut base.clusters {
             cluster.utilization_percent = utilization(&usages, &cluster.name);
         }
+        extension.received = self.received(&usages);
         base.gateways = gateways.gateways.iter().map(|(name, status)| (name.to_string(), status.clone())).collect();
         base.gateway_troubles = gateways.troubles();
         Extended { base, extension }
@@ -53,6 +57,7 @@ impl Admin {
         let mut extension = Extension { tunnels: self.federation.tunnels(), ..self.extension(&inputs) };
         extension.problems = self.problems(&inputs, &extension.overrides);
         extension.incidents = portolan_core::incidents::elsewhere(self.federation.exchange(), &inputs);
+        extension.drains = self.policy.current_drains();
         let policy_status = self.federation.policy().standing().borrow().clone();
         let mut source = self.source_status.borrow().as_ref().clone();
         for (kind, why) in self.forbidden.kinds().borrow().iter() {
@@ -95,6 +100,12 @@ impl Admin {
             clients_refusing: self.xds.clients().nacked(),
         };
         Extended { base, extension }
+    }
+
+    fn received(&self, usages: &Usages) -> BTreeMap<ClusterName, Received> {
+        let (planner, now) = self.catalog.planner();
+        let shown = |(service, fraction): (_, f64)| Received { service, percent: (100.0 * fraction).round() as u32 };
+        planner.fullest(usages, now, MAX_PLANNED).into_iter().map(|(cluster, it)| (cluster, shown(it))).collect()
     }
 
     fn extension(&self, inputs: &Inputs) -> Extension {
@@ -144,22 +155,40 @@ impl Admin {
         let known: Vec<&ClusterName> = inputs.topology.clusters().map(|cluster| &cluster.name).collect();
         let others = known.iter().copied().filter(|name| **name != self.cluster);
         let strays = inputs.remote.clusters.keys().filter(|name| !known.contains(name) && **name != self.cluster);
-        let count = |remote: &RemoteCluster| {
-            remote.services.keys().map(|id| remote_counts(remote, id)).fold(ReadyOfTotal::default(), add)
-        };
         let others = others.chain(strays).map(|name| {
-            let sum = inputs.remote.clusters.get(name).map(|remote| self.totals.endpoints(name, remote, count));
-            let ReadyOfTotal { ready, total } = sum.unwrap_or_default();
+            let ReadyOfTotal { ready, total } = self.endpoints(inputs, name);
             ClusterShown { ready, total, ..other_cluster(inputs, name, extension.lagging_ms(name), leader.as_deref()) }
         });
         std::iter::once(self.own_cluster(inputs)).chain(others).collect()
     }
 
+    fn endpoints(&self, inputs: &Inputs, cluster: &ClusterName) -> ReadyOfTotal {
+        self.endpoints_by_zone(inputs, cluster).into_values().fold(ReadyOfTotal::default(), add)
+    }
+
+    /// Zones are named as the cluster reports them.
+    pub(super) fn endpoints_by_zone(&self, inputs: &Inputs, cluster: &ClusterName) -> ByZone {
+        fn sum<'a>(all: impl Iterator<Item = (&'a Option<ZoneName>, EndpointCounts)>) -> ByZone {
+            let mut sums = ByZone::new();
+            for (zone, counts) in all {
+                let sum = sums.entry(zone.clone()).or_default();
+                *sum = add(*sum, ready_of_total(counts));
+            }
+            sums
+        }
+        if *cluster == self.cluster {
+            let count = |local: &LocalServices| sum(local.services.values().flat_map(|it| it.counts_by_zone()));
+            return self.totals.endpoints(cluster, &inputs.local, count);
+        }
+        let count = |remote: &RemoteCluster| {
+            sum(remote.services.values().flat_map(|it| &it.zones).map(|(zone, it)| (zone, it.endpoints)))
+        };
+        inputs.remote.clusters.get(cluster).map(|it| self.totals.endpoints(cluster, it, count)).unwrap_or_default()
+    }
+
     fn own_cluster(&self, inputs: &Inputs) -> ClusterShown {
         let policy_status = self.federation.policy().standing().borrow().clone();
-        let sum = self.totals.endpoints(&self.cluster, &inputs.local, |local| {
-            local.services.values().map(|service| local_counts(service)).fold(ReadyOfTotal::default(), add)
-        });
+        let sum = self.endpoints(inputs, &self.cluster);
         let declared = inputs.topology.cluster(&self.cluster);
         ClusterShown {
             name: self.cluster.clone(),
@@ -182,10 +211,10 @@ impl Admin {
     }
 
     pub(super) fn explain_cluster(&self, name: &ClusterName) -> Option<Extended<ClusterExplained>> {
-        let inputs = self.catalog.snapshot();
-        let extension = self.extension(&inputs);
+        let (inputs, usages) = (self.catalog.snapshot(), self.catalog.usages());
+        let extension = Extension { received: self.received(&usages), ..self.extension(&inputs) };
         let mut cluster = self.clusters(&inputs, &extension).into_iter().find(|cluster| cluster.name == *name)?;
-        cluster.utilization_percent = utilization(&self.catalog.usages(), name);
+        cluster.utilization_percent = utilization(&usages, name);
         let services = if cluster.own {
             inputs.local.services.iter().map(|(id, service)| (id.clone(), local_counts(service))).collect()
         } else {

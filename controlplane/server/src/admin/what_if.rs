@@ -104,7 +104,7 @@ impl Admin {
             (policy, notes) = self.policy.preview(file, text, &topology)?;
             question.policy = Some(Arc::new(policy));
         }
-        let context = self.what_if_context();
+        let context = Context { incidents: self.all_incidents(), ..self.what_if_context() };
         let mut prediction = self.catalog.what_if(&question, &context, || cancel.is_cancelled()).map_err(refusal)?;
         let doubts = self.catalog.with_inputs(|inputs| incidents::doubts(self.federation.exchange(), inputs));
         prediction.assumptions.extend(notes.into_iter().chain(doubts.map(|(_, doubt)| format!("Cluster {doubt}."))));
@@ -114,7 +114,7 @@ impl Admin {
     pub(super) fn what_if_context(&self) -> Context {
         let local = self.catalog.with_inputs(|inputs| inputs.local.clone());
         let exported = self.policy.exports.borrow().of(&local);
-        Context { exported, overrides: self.overrides.list() }
+        Context { exported, overrides: self.overrides.list(), incidents: Vec::new() }
     }
 }
 

@@ -14,7 +14,6 @@ use portolan_core::policy::drain::drill::running;
 use portolan_core::tasks;
 use portolan_core::tasks::changed;
 use portolan_federation::Federation;
-use portolan_federation::clock;
 use portolan_topology::names::{ClusterName, NodeName};
 use portolan_xds::lrs::store::LoadStore;
 use tokio::time::{Instant, sleep};
@@ -57,7 +56,9 @@ async fn run(cluster: ClusterName, federation: Arc<Federation>, loads: Arc<LoadS
     let mut summaries = Summaries::new(TOPIC, cluster, federation.clone());
     loop {
         let set = policy.borrow_and_update().clone();
-        if let Some((stored, spec)) = running(&set, clock::now()).filter(|(_, spec)| spec.end_time.is_some()) {
+        if let Some((stored, spec)) =
+            running(&set, federation.clock().now()).filter(|(_, spec)| spec.end_time.is_some())
+        {
             let meter = current.take().map(|(meter, _)| meter).filter(|meter| meter.drill == stored.created);
             let baseline = || loads.snapshot_as(spec.services.as_deref().unwrap_or_default());
             let meter = meter.unwrap_or_else(|| Meter::new(stored.created, spec.services.clone(), &baseline()));

@@ -16,6 +16,7 @@ use portolan_topology::names::{ClusterName, Locality, ServiceId};
 use portolan_topology::policy::TargetRef;
 use portolan_topology::policy::model::PolicyObject;
 use portolan_topology::view::Liveness;
+use portolan_xds::resources::name::ResourceName;
 use portolan_xds::xds::nacks::Nack;
 use tokio::time::Instant;
 
@@ -24,7 +25,7 @@ use super::history::PolicyMark;
 use super::model::{Event, kind};
 use crate::feedback::paths::PathShown;
 
-/// Similar path changes within this window form one event. A recovered path explains shifts for the same time.
+/// Similar changes of paths or outages within this window form one event. A recovered path explains shifts for the same time.
 const PATH_WINDOW: Duration = Duration::from_secs(10);
 /// NACKs of one resource type within this time are one event.
 const NACK_WINDOW: Duration = Duration::from_secs(60);
@@ -112,6 +113,24 @@ impl Paths {
         }
         changes
     }
+}
+
+/// The messages of outages by a stable key, for each kind.
+pub(crate) type Outages = [BTreeMap<String, String>; 2];
+
+pub(super) fn outages(before: &Outages, after: &Outages, at: Timestamp) -> Vec<Similar> {
+    let mut changes = Vec::new();
+    for (of_kind, (before, after)) in before.iter().zip(after).enumerate() {
+        for (prefix, these, others) in [("no longer: ", before, after), ("", after, before)] {
+            changes.extend(these.iter().filter(|(key, _)| !others.contains_key(*key)).map(|(_, message)| {
+                let name = message.split(' ').next().and_then(|name| name.parse::<ResourceName>().ok());
+                let services = Vec::from_iter(name.map(|name| name.service));
+                let event = Event { services, ..Event::new(kind::OUTAGE, format!("{prefix}{message}"), at) };
+                Similar { key: format!("outage {of_kind} {prefix}"), window: PATH_WINDOW, count: 1, event }
+            }));
+        }
+    }
+    changes
 }
 
 pub(super) fn nack(Nack { kind, node, reason, count }: Nack, at: Timestamp) -> Similar {

@@ -9,12 +9,13 @@ pub mod kind {
     pub const SHIFT: &str = "shift";
     pub(crate) const CLUSTER: &str = "cluster";
     pub(crate) const PATH: &str = "path";
+    pub(crate) const OUTAGE: &str = "outage";
     pub(crate) const POLICY: &str = "policy";
     pub(crate) const OVERRIDE: &str = "override";
     pub(crate) const TOPOLOGY: &str = "topology";
     pub(crate) const NACK: &str = "nack";
     pub(crate) const START: &str = "start";
-    pub(crate) const ALL: [&str; 8] = [SHIFT, CLUSTER, PATH, POLICY, OVERRIDE, TOPOLOGY, NACK, START];
+    pub(crate) const ALL: [&str; 9] = [SHIFT, CLUSTER, PATH, OUTAGE, POLICY, OVERRIDE, TOPOLOGY, NACK, START];
 }
 
 /// The response of `GET /api/v1/events`.

@@ -43,6 +43,7 @@ pub(crate) struct Inputs {
     pub(crate) topology: watch::Receiver<Arc<Topology>>,
     pub(crate) overrides: watch::Receiver<Arc<Active>>,
     pub(crate) paths: watch::Receiver<Arc<Vec<PathShown>>>,
+    pub(crate) outages: watch::Receiver<changes::Outages>,
     pub(crate) nacks: Arc<Nacks>,
     pub(crate) disk: Arc<dyn Disk>,
 }
@@ -106,13 +107,13 @@ struct Recorder {
 
 impl Recorder {
     async fn run(mut self, inputs: Inputs, shutdown: CancellationToken) {
-        let Inputs { federation, mut topology, mut overrides, mut paths, nacks, .. } = inputs;
+        let Inputs { federation, mut topology, mut overrides, mut paths, mut outages, nacks, .. } = inputs;
         let (mut remote, mut fleet) = (federation.remote_state().snapshots(), federation.fleet());
         let mut policy = federation.policy().group_policy();
         let mut applied = policy.borrow().clone();
         let (mut active, mut hash) = (overrides.borrow().clone(), topology.borrow().short_hash());
         policy.mark_changed();
-        let mut update = None;
+        let (mut update, mut ongoing) = (None, changes::Outages::default());
         loop {
             tokio::select! {
                 () = shutdown.cancelled() => break,
@@ -149,6 +150,12 @@ impl Recorder {
                     let (paths, now) = (paths.borrow().clone(), Instant::now());
                     for change in self.paths.update(&paths, clock::now(), now) {
                         self.bursts.add(change, now);
+                    }
+                }
+                () = changed(&mut outages) => {
+                    let before = std::mem::replace(&mut ongoing, outages.borrow().clone());
+                    for change in changes::outages(&before, &ongoing, clock::now()) {
+                        self.bursts.add(change, Instant::now());
                     }
                 }
                 nacks = nacks.next() => {

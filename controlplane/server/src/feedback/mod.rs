@@ -6,6 +6,7 @@
 mod activity;
 pub(crate) mod errors;
 mod gossip;
+pub(crate) mod held;
 mod outflow;
 pub mod paths;
 mod port;
@@ -81,6 +82,8 @@ pub(crate) struct Feedback {
     pub(crate) paths: watch::Receiver<Arc<Vec<PathShown>>>,
     pub(crate) outflows: watch::Receiver<Outflows>,
     pub(crate) refused: watch::Receiver<Vec<Refused>>,
+    pub(crate) stranded: watch::Sender<held::Stranded>,
+    pub(crate) failing: watch::Receiver<held::Failing>,
     pub(crate) errors: Arc<Mutex<Errors>>,
     pub(crate) recordings: Arc<Mutex<Recordings>>,
 }

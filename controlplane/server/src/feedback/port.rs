@@ -78,6 +78,15 @@ pub(super) struct State {
 /// Boxed, because the nodes of a map that is filled in order stay half empty.
 pub(super) type Ports = BTreeMap<PortKey, Box<Port>>;
 
+/// The newest probe of a destination.
+#[derive(Debug, Clone, Copy)]
+struct Newest {
+    probe: Probe,
+    refused: bool,
+    /// Whether its processes have ever responded to one.
+    has_responded: bool,
+}
+
 /// One service port.
 #[derive(Debug)]
 pub(super) struct Port {
@@ -87,8 +96,7 @@ pub(super) struct Port {
     pub(super) evaluated_here: bool,
     modes: Modes,
     served: Plans,
-    /// The newest probe of each destination, and whether its processes have ever responded to one.
-    probes: FlatMap<Locality, (Probe, bool)>,
+    probes: FlatMap<Locality, Newest>,
     /// Set once every destination has been probed, until they change.
     all_probed: bool,
     /// `None` while the estimator has nothing to evaluate: no client reports, and nothing was learned.
@@ -131,10 +139,7 @@ impl Port {
     /// Discards what `mechanism` has learned.
     pub(super) fn reset(&mut self, key: &PortKey, mechanism: Mechanism, now: Duration) {
         match mechanism {
-            Mechanism::PathHealth => {
-                self.state.estimator.forget_paths();
-                (self.probes, self.all_probed) = (FlatMap::default(), false);
-            }
+            Mechanism::PathHealth => self.state.estimator.forget_paths(),
             Mechanism::CapacityEstimate => self.state.estimator.forget_capacities(),
             _ => {}
         }
@@ -289,7 +294,7 @@ impl Port {
         let activity = self.activity.get_or_insert_default();
         activity.prepare(&self.served, &self.state.estimator);
         let probe = |locality: &Locality| {
-            let (newest, _) = self.probes.get(locality)?;
+            let newest = self.probes.get(locality)?.probe;
             Some(Probe::new(newest.started, newest.answered, self.state.answering.contains(&locality.cluster)))
         };
         for (locality, destination) in &mut activity.destinations {
@@ -315,7 +320,8 @@ impl Port {
             None => self.state.estimator.step(&context, now),
         };
         let usable = listed(&self.served).filter(|(it, list)| !it.unhealthy && ready(list).next().is_some());
-        let probes = usable.map(|(it, _)| (&it.locality, probe(&it.locality)));
+        let refused = |locality| self.probes.get(locality).is_some_and(|it| it.refused);
+        let probes = usable.map(|(it, _)| (&it.locality, probe(&it.locality), refused(&it.locality)));
         outcome.probe.extend(activity.refusal.step(probes, now));
         outcome.changed |= !outcome.transitions.is_empty()
             || match &self.state.findings {
@@ -356,7 +362,7 @@ impl Port {
         let all = self.served.values().map(|served| &*served.endpoints).filter(|_| self.is_probed());
         let distinct = all.filter(move |it| last.replace(*it).is_none_or(|last| !std::ptr::eq(last, *it)));
         let usable = distinct.flatten().filter(|(_, endpoints)| ready(endpoints).next().is_some());
-        usable.map(|(locality, _)| (locality, self.probes.get(locality).map(|(probe, _)| *probe)))
+        usable.map(|(locality, _)| (locality, self.probes.get(locality).map(|it| it.probe)))
     }
 
     /// Whether some destination has never been probed.
@@ -376,23 +382,26 @@ impl Port {
 
     /// Whether processes of this port are known to respond to probes in the cluster of `destination`. One that does not is frozen.
     pub(super) fn must_respond(&self, destination: &Locality) -> bool {
-        self.probes.iter().any(|(locality, (_, responded))| *responded && locality.cluster == destination.cluster)
+        self.probes.iter().any(|(locality, it)| it.has_responded && locality.cluster == destination.cluster)
     }
 
     /// Records the result of a probe.
     pub(super) fn probed(&mut self, locality: &Locality, started: Duration, answer: Option<ProbeAnswer>) -> Probed {
-        let (answered, answered_before) = (answer.is_some(), self.state.answering.contains(&locality.cluster));
+        let refused = answer == Some(ProbeAnswer::Refused);
+        let (answered, answered_before) =
+            (answer.is_some() && !refused, self.state.answering.contains(&locality.cluster));
         if endpoints(&self.served, locality).is_none() {
             return Probed::NoNews;
         }
         let probe = Probe::new(started, answered, answered_before);
-        let responded = answer == Some(ProbeAnswer::Responded) || self.probes.get(locality).is_some_and(|it| it.1);
-        let before = self.probes.insert(locality.clone(), (probe, responded));
-        self.activity.iter_mut().for_each(|activity| activity.refusal.probed(probe));
+        let has_responded =
+            answer == Some(ProbeAnswer::Responded) || self.probes.get(locality).is_some_and(|it| it.has_responded);
+        let before = self.probes.insert(locality.clone(), Newest { probe, refused, has_responded });
+        self.activity.iter_mut().for_each(|activity| activity.refusal.probed(probe, refused));
         self.next_step = started;
         if answered && self.state.answering.insert(locality.cluster.clone()) {
             Probed::FirstAnswer
-        } else if !answered && before.is_some_and(|(probe, _)| probe.answered) {
+        } else if !answered && before.is_some_and(|it| it.probe.answered) {
             Probed::StoppedAnswering
         } else {
             Probed::NoNews

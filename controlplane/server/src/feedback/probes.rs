@@ -265,8 +265,13 @@ mod tests {
     fn port_with(port: u16, addresses: &[&str]) -> (PortKey, Box<Port>) {
         let key = PortKey { service: "checkout.shop".parse().unwrap(), port, scope: NameScope::Federation };
         let Served::Present(served) = served(addresses).to_model() else { panic!("it has an endpoint") };
-        let subscription =
-            Subscription { query: key.name().query(place("a")), via: None, served, modes: Modes::default() };
+        let subscription = Subscription {
+            query: key.name().query(place("a")),
+            via: None,
+            served,
+            modes: Modes::default(),
+            is_own: true,
+        };
         let mut port = Port::new(Duration::ZERO);
         port.serve([&subscription].into_iter(), Duration::ZERO);
         (key, port)

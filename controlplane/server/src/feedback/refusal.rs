@@ -32,27 +32,35 @@ impl Refusal {
         }
     }
 
-    pub(super) fn probed(&mut self, probe: Probe) {
+    /// Whether `probe` shows that clients cannot connect either. A firewall may keep out the control plane alone. So without an
+    /// earlier answer, only `refused` connections count, and only until a call has succeeded.
+    fn has_failed(&self, probe: Probe, refused: bool) -> bool {
+        !probe.answered && (probe.answered_before || (refused && self.last_success.is_none()))
+    }
+
+    pub(super) fn probed(&mut self, probe: Probe, refused: bool) {
         if probe.answered && self.since.is_none_or(|since| probe.started >= since) {
             *self = Self { last_success: self.last_success, ..Self::default() };
-        } else if !probe.answered && probe.answered_before && !self.probes_blocked {
+        } else if self.has_failed(probe, refused) && !self.probes_blocked {
             self.since.get_or_insert(probe.started);
         }
     }
 
-    /// Takes the destinations that clients may use, each with its newest probe, and returns the one to probe next. They are
+    /// Takes the destinations that clients may use, each with its newest probe and whether that was refused, and returns the one to probe next. They are
     /// probed one at a time, because the first answer ends the search.
     pub(super) fn step<'a>(
         &mut self,
-        destinations: impl Iterator<Item = (&'a Locality, Option<Probe>)>,
+        destinations: impl Iterator<Item = (&'a Locality, Option<Probe>, bool)>,
         now: Duration,
     ) -> Option<Locality> {
         self.is_total = false;
         let since = self.since.filter(|_| self.last_success.is_none_or(|at| now > at + REPORT_DELAY))?;
         let destinations = Vec::from_iter(destinations);
-        let has_failed = |probe: Probe| probe.started >= since && !probe.answered && probe.answered_before;
-        self.is_total = !destinations.is_empty() && destinations.iter().all(|(_, probe)| probe.is_some_and(has_failed));
-        let (next, probe) = destinations.into_iter().min_by_key(|(_, probe)| probe.map(|probe| probe.started))?;
+        let has_failed = |(_, probe, refused): &(_, Option<Probe>, bool)| {
+            probe.is_some_and(|probe| probe.started >= since && self.has_failed(probe, *refused))
+        };
+        self.is_total = !destinations.is_empty() && destinations.iter().all(has_failed);
+        let (next, probe, _) = destinations.into_iter().min_by_key(|(_, probe, _)| probe.map(|probe| probe.started))?;
         probe.is_none_or(|probe| probe.started < since || now >= probe.started + RETRY).then(|| next.clone())
     }
 }
@@ -75,7 +83,7 @@ mod tests {
             let failed = Probe::new(Duration::from_secs(10), false, true);
             let earlier = Probe::new(Duration::ZERO, answered_before, answered_before);
             let mut refusal = Refusal::default();
-            refusal.probed(failed);
+            refusal.probed(failed, false);
             Self { refusal, probes: [(place("a"), failed), (place("b"), earlier)], second: 10 }
         }
 
@@ -88,10 +96,10 @@ mod tests {
                 if calls_succeed {
                     self.refusal.call_succeeded(now);
                 }
-                let next = self.refusal.step(self.probes.iter().map(|(to, probe)| (to, Some(*probe))), now);
+                let next = self.refusal.step(self.probes.iter().map(|(to, probe)| (to, Some(*probe), false)), now);
                 for (to, probe) in self.probes.iter_mut().filter(|(to, _)| Some(to) == next.as_ref()) {
                     *probe = Probe::new(now, b_answers && *to == place("b"), probe.answered_before);
-                    self.refusal.probed(*probe);
+                    self.refusal.probed(*probe, false);
                     sent += 1;
                 }
             }
@@ -119,7 +127,7 @@ mod tests {
         let mut port = Port::new(true);
         assert!(port.run(5, false, false).1);
         assert!(!port.run(1, false, true).1);
-        port.refusal.probed(Probe::new(Duration::from_secs(16), false, true));
+        port.refusal.probed(Probe::new(Duration::from_secs(16), false, true), false);
         assert_eq!(port.run(60, false, false), (0, false));
     }
 }

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use portolan_core::catalog::Demand;
 use portolan_core::catalog::call::Call;
 use portolan_core::catalog::findings::{Controls, Findings};
-use portolan_core::catalog::model::Subscriber;
+use portolan_core::catalog::model::Hold;
 use portolan_core::catalog::served::{NameScope, PortRef, Query};
+use portolan_core::catalog::{Demand, Subscription};
 use portolan_core::overrides::Mechanism;
 use portolan_core::tasks::changed;
 use portolan_federation::exchange::Entries;
@@ -28,6 +28,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::errors::Errors;
 use super::gossip::Gossip;
+use super::held::{Failing, Held, Stranded};
 use super::paths::PathShown;
 use super::port::{Port, PortKey, Ports, Probed, State};
 use super::probes::{Finished, Probes};
@@ -55,15 +56,19 @@ pub(super) struct Stage {
     started: Instant,
     feed: Arc<Feed>,
     meter: Meter,
+    held_demand: Held,
+    next_hold: Duration,
+    stranded: watch::Sender<Stranded>,
+    failing: watch::Sender<Failing>,
     /// The demand of this replica's clients for cluster-local names.
     local_demand: LocalDemand,
     ports: Ports,
     /// The state of each port, as JSON.
     states: Entries,
-    /// The queries that this replica's catalog serves, by service.
-    queries: BTreeMap<ServiceId, Box<[Call]>>,
-    /// On the publisher, the other replicas' subscriptions. They make the catalog plan for those clients too.
-    held: BTreeMap<ServiceId, Vec<Subscriber>>,
+    /// The queries that the catalog plans, by service, each with whether a client of this replica subscribes to it.
+    queries: BTreeMap<ServiceId, Box<[(Call, bool)]>>,
+    /// The other replicas' subscriptions. Every replica plans for all clients, so that its plans have the same history.
+    held: BTreeMap<ServiceId, Vec<Hold>>,
     /// The evidence of all services about each zone, while this replica runs the estimators.
     zones: Zones,
     recordings: Arc<Mutex<Recordings>>,
@@ -103,6 +108,10 @@ impl Stage {
             started: Instant::now(),
             feed: feed.clone(),
             meter: Meter::new(demand, ORIGIN),
+            held_demand: Held::new(exchange.clone()),
+            next_hold: ORIGIN,
+            stranded: watch::Sender::default(),
+            failing: watch::Sender::default(),
             local_demand: LocalDemand::new(),
             ports: BTreeMap::new(),
             states: Entries::new(),
@@ -139,6 +148,8 @@ impl Stage {
             paths: stage.paths.subscribe(),
             outflows: stage.outflows.subscribe(),
             refused: stage.refused.subscribe(),
+            stranded: stage.stranded.clone(),
+            failing: stage.failing.subscribe(),
             errors: stage.errors.clone(),
             recordings: stage.recordings.clone(),
         };
@@ -180,7 +191,8 @@ impl Stage {
     }
 
     fn step(&mut self, now: Duration) {
-        if self.meter.update(self.feed.rates(), now) {
+        let rates = self.feed.rates();
+        if self.hold_demand(&rates, now) | self.meter.update(rates, now) {
             self.publish_demand();
         }
         self.follow_replicas(now);
@@ -244,9 +256,25 @@ impl Stage {
         self.ports.entry(key).or_insert_with(|| Port::new(now))
     }
 
+    /// Returns whether the held demand has changed.
+    fn hold_demand(&mut self, rates: &Rates, now: Duration) -> bool {
+        if now < self.next_hold {
+            return false;
+        }
+        self.next_hold = now + INTERVAL;
+        let has_changed = self.held_demand.step(self.stranded.borrow().clone(), &self.meter, rates, now);
+        self.failing.send_replace(self.held_demand.failing());
+        has_changed
+    }
+
     fn publish_demand(&mut self) {
+        let mut rates = Rates::from_iter(self.meter.demand().map(|(key, rate)| (key.clone(), rate)));
+        for (key, held) in self.held_demand.rates() {
+            let rate = rates.entry(key.clone()).or_default();
+            *rate = rate.max(held);
+        }
         let (mut demand, mut local) = (Vec::new(), LocalDemand::new());
-        for ((service, zone, scope), rate) in self.meter.demand() {
+        for ((service, zone, scope), &rate) in &rates {
             match scope {
                 NameScope::Federation => demand.push(((service.clone(), zone.clone()), rate)),
                 NameScope::Cluster => local.entry(service.clone()).or_default().push((zone.clone(), rate)),
@@ -259,7 +287,7 @@ impl Stage {
         if **self.demand.borrow() != demand {
             self.demand.send_replace(Arc::new(demand));
         }
-        self.records.demand = Some(self.meter.demand().map(|(key, rate)| (key.clone(), rate)).collect());
+        self.records.demand = Some(rates);
     }
 
     fn follow_replicas(&mut self, now: Duration) {
@@ -268,9 +296,9 @@ impl Stage {
             self.replicas.take_changes(hands_over, now);
         self.dirty.shared |= new_role || resynchronized;
         for service in clients {
-            let others = self.replicas.clients(&service).into_iter().filter(|_| self.replicas.publishes());
+            let others = self.replicas.clients(&service).into_iter();
             let queries: BTreeSet<Call> = others.flat_map(|clients| clients.queries).collect();
-            let held: Vec<_> = queries.into_iter().map(|query| self.inputs.catalog.subscribe(query)).collect();
+            let held: Vec<_> = queries.iter().map(|query| self.inputs.catalog.hold(query)).collect();
             drop(if held.is_empty() { self.held.remove(&service) } else { self.held.insert(service.clone(), held) });
             self.dirty.services.insert(service);
         }
@@ -321,9 +349,8 @@ impl Stage {
                     now,
                 );
             }
-            let queries: BTreeSet<Call> =
-                subscriptions.into_iter().map(|it| Call { query: it.query, via: it.via, pod_cluster: None }).collect();
-            let queries = Box::from_iter(queries);
+            let query = |it: Subscription| (Call { query: it.query, via: it.via, pod_cluster: None }, it.is_own);
+            let queries = Box::from_iter(BTreeSet::from_iter(subscriptions.into_iter().map(query)));
             if self.queries.remove(&service).unwrap_or_default() != queries {
                 self.dirty.services.insert(service.clone());
             }
@@ -401,7 +428,8 @@ impl Stage {
     fn publish(&mut self, now: Duration) {
         let Dirty { ports, mut services, shared } = std::mem::take(&mut self.dirty);
         let clients = services.iter().map(|service| {
-            let queries = self.queries.get(service).into_iter().flatten().cloned().collect();
+            let own = self.queries.get(service).into_iter().flatten().filter(|(_, is_own)| *is_own);
+            let queries = own.map(|(call, _)| call.clone()).collect();
             let local_demand = self.local_demand.get(service).cloned().unwrap_or_default();
             (service.clone(), Clients { queries, local_demand })
         });
@@ -452,7 +480,7 @@ impl Stage {
     fn publish_refused(&self) {
         let mut refused = Vec::new();
         for (key, _) in self.ports.iter().filter(|(_, port)| self.replicas.evaluates() && port.is_refused()) {
-            let calls = self.queries.get(&key.service).into_iter().flatten();
+            let calls = self.queries.get(&key.service).into_iter().flatten().map(|(call, _)| call);
             let calls = calls.filter(|call| self.port_key(call).as_ref() == Some(key));
             refused.extend(calls.map(|call| Refused {
                 name: key.name(),

@@ -13,7 +13,6 @@ use portolan_core::readiness::Readiness;
 use portolan_core::retained::Retained;
 use portolan_core::tasks::changed;
 use portolan_core::tasks::{self, Tasks};
-use portolan_federation::clock;
 use portolan_federation::disk::Disk;
 use portolan_federation::model::Wanted;
 use portolan_federation::net::Net;
@@ -45,11 +44,13 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::StartError;
+use crate::admin::Outages;
 use crate::admin::liveness::Liveness;
 use crate::config::{Options, SourceFrom, TopologyFrom};
 use crate::events::{self, History};
 use crate::feedback::{self, Feedback};
 use crate::networks;
+use crate::questions::Questions;
 use crate::run::local_state;
 use crate::topology_file::{TopologyFile, TopologyStatus};
 
@@ -131,6 +132,9 @@ pub(super) struct Pipeline {
     pub(super) catalog_task: AbortOnDropHandle<()>,
     pub(super) feedback: Feedback,
     pub(super) feedback_task: AbortOnDropHandle<()>,
+    pub(super) outages: Arc<Outages>,
+    pub(super) questions: Arc<Questions>,
+    _question_tasks: [AbortOnDropHandle<()>; 2],
     pub(super) events: watch::Receiver<History>,
     pub(super) events_task: AbortOnDropHandle<()>,
     pub(super) policy: PolicyService,
@@ -181,8 +185,9 @@ impl Pipeline {
             Some((kube, _)) => exports::follow(&kube.client, kube.exporting, &forbidden),
             None => source.exports.clone(),
         };
-        let catalog = LiveCatalog::open(cluster.clone(), &streams, disk.clone(), clock::now);
-        follow_drain_history(federation.policy(), catalog.clone());
+        let clock = federation.clock().clone();
+        let catalog = LiveCatalog::open(cluster.clone(), &streams, disk.clone(), move || clock.now());
+        follow_drain_history(&federation, catalog.clone());
         let (imported, imports) = watch::channel(BTreeSet::new());
         federation.want_from(both(catalog.wanted_from(), imports));
         let (local, remote) = (source.services.clone(), federation.remote_state());
@@ -211,7 +216,15 @@ impl Pipeline {
             disk: disk.clone(),
         };
         let (feedback, feedback_task) = feedback::start(feedback, shutdown.clone());
+        let exchange = federation.exchange().clone();
+        let outages = Outages::start(catalog.clone(), xds.services().clone(), &feedback, readiness.clone(), exchange);
+        let questions = Questions::new(node.clone(), federation.clone(), catalog.clone(), loads.clone());
+        let _question_tasks = [
+            tasks::spawn("answers to replicas", questions.clone().serve()),
+            tasks::spawn("plan adoption", questions.clone().adopt_plans(readiness.clone())),
+        ];
         let events = events::Inputs {
+            outages: outages.found(),
             catalog: catalog.clone(),
             federation: federation.clone(),
             topology: topology.clone(),
@@ -254,8 +267,14 @@ impl Pipeline {
         let _networks_task = networks::start(networks, net, disk);
         let drain_meter = Arc::new(DrainMeter::new(xds.subscribers().clone()));
         let (measured, measurements) = watch::channel(Arc::default());
-        let measuring =
-            crate::drains::run(cluster.clone(), federation.clone(), drain_meter.clone(), last_run, measured);
+        let measuring = crate::drains::run(
+            cluster.clone(),
+            federation.clone(),
+            catalog.clone(),
+            drain_meter.clone(),
+            last_run,
+            measured,
+        );
         let routes = crate::admin::remote_routes::gossip(federation.exchange().clone(), xds.services().diverted());
         let policy = PolicyService {
             measurements,
@@ -279,6 +298,9 @@ impl Pipeline {
             catalog_task,
             feedback,
             feedback_task,
+            outages: Arc::new(outages),
+            questions,
+            _question_tasks,
             events,
             events_task,
             policy,
@@ -357,10 +379,11 @@ fn both(
 }
 
 /// Tells `catalog` when Drains began and ended, from its first answer on.
-fn follow_drain_history(policy: &policy::Policy, catalog: Arc<LiveCatalog>) {
+fn follow_drain_history(federation: &Federation, catalog: Arc<LiveCatalog>) {
+    let (policy, clock) = (federation.policy(), federation.clock().clone());
     let mut applied = policy.group_policy();
     let update =
-        move |machine: Arc<policy::Machine>| catalog.set_drain_history(DrainHistory::of(&machine, clock::now()));
+        move |machine: Arc<policy::Machine>| catalog.set_drain_history(DrainHistory::of(&machine, clock.now()));
     update(policy.machine());
     tasks::spawn("drain history", async move {
         while applied.changed().await.is_ok() {

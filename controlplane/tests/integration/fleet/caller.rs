@@ -37,6 +37,8 @@ pub struct Calls {
 pub struct Caller {
     pub received: Received,
     pub calls: Arc<Mutex<Calls>>,
+    /// The control plane to which it connects next.
+    pub host: Arc<Mutex<String>>,
 }
 
 impl Caller {
@@ -62,6 +64,7 @@ impl Caller {
 
     pub async fn run(self, client: Client) -> turmoil::Result {
         loop {
+            let client = Client { host: self.host.lock().clone(), ..client.clone() };
             tokio::select! {
                 _ = client.clone().run() => {}
                 _ = self.report(&client) => {}
@@ -83,7 +86,10 @@ impl Caller {
             sleep(Duration::from_secs(interval.seconds.unsigned_abs())).await;
             let calls = self.calls.lock().clone();
             let stats = CLUSTERS.iter().zip(&mut totals).filter_map(|((cluster, region, zone, endpoints), total)| {
-                let rate = calls.per_second * self.share(region);
+                // gRPC does not report the calls that find no endpoint.
+                let has_endpoints = |it: &Assignment| it.healthy.get(*region).is_some_and(|all| !all.is_empty());
+                let is_usable = self.received.lock().last().is_some_and(has_endpoints);
+                let rate = if is_usable { calls.per_second * self.share(region) } else { 0.0 };
                 let issued = add(&mut total.0, rate * interval.seconds as f64);
                 let failed = add(&mut total.1, issued as f64 * calls.failing.get(region).unwrap_or(&0.0)).min(issued);
                 let utilization = calls.saturation.map(|saturation| UnnamedEndpointLoadMetricStats {

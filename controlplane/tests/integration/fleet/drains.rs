@@ -95,6 +95,53 @@ fn a_client_whose_reports_stop_is_named_until_it_reports_again() {
 }
 
 #[test]
+fn jobs_that_leave_before_their_first_report_keep_the_result_unknown() {
+    let mut fleet = Fleet::unwatched(67, &REPLICAS);
+    let follower = others(publisher(&fleet))[0];
+    drain(&mut fleet, 100);
+    becomes(&mut fleet, "b", "True Drained");
+    for (name, expected) in [(FEDERATED, "True Drained"), (LOCAL, "Unknown NotMeasured")] {
+        for round in 0..8 {
+            fleet.run_job(follower, name);
+            fleet.pass(Duration::from_secs(2));
+            let condition = status(&mut fleet, "b").1;
+            // For an instant, any job is a client without load reports.
+            let is_expected = condition.starts_with(expected) || condition.contains("sends no load reports");
+            assert!(round < 2 || is_expected, "{name}: {condition}");
+        }
+    }
+    assert!(status(&mut fleet, "b").1.contains(&format!("has left, and may have called {LOCAL}")));
+    becomes(&mut fleet, "b", "True Drained");
+}
+
+#[test]
+fn a_cluster_that_was_emptied_and_switched_off_fails() {
+    let mut fleet = Fleet::unwatched(68, &["a"]);
+    fleet.call("a", FEDERATED);
+    fleet.set_health("c", None);
+    fleet.pass(Duration::from_secs(70));
+    fleet.crash("c");
+    drain(&mut fleet, 100);
+    fleet.pass(Duration::from_secs(40));
+    assert!(status(&mut fleet, "b").1.starts_with("False NotProgrammed"));
+    becomes(&mut fleet, "b", "True Drained");
+    assert_eq!(fleet.liveness("b", "c"), Some(Liveness::Failed));
+    fleet.bounce("c");
+    fleet.until("c is back", Fleet::is_whole);
+}
+
+#[test]
+fn a_silent_cluster_that_has_only_clients_does_not_fail() {
+    let mut fleet = Fleet::unwatched(69, &["a"]);
+    fleet.call("c", FEDERATED);
+    fleet.set_health("c", None);
+    fleet.pass(Duration::from_secs(10));
+    fleet.partition("plane-c", &["plane-a", "plane-b"]);
+    fleet.pass(super::LONGER_THAN_STALE_AFTER);
+    assert_eq!(fleet.liveness("b", "c"), Some(Liveness::Stale));
+}
+
+#[test]
 fn calls_to_a_second_port_count() {
     let mut fleet = Fleet::unwatched(66, &["a"]);
     fleet.call("a", FEDERATED);

@@ -7,6 +7,7 @@
 
 mod caller;
 mod client;
+mod clocks;
 mod drains;
 mod feedback;
 mod lease;
@@ -15,6 +16,8 @@ mod overrides;
 mod policy;
 mod replicas;
 mod traffic;
+mod verdicts;
+mod wall;
 mod world;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -41,14 +41,16 @@ fn every_replica_of_another_cluster_names_an_outage_while_it_lasts() {
     let mut fleet = Fleet::unwatched(3, &REPLICAS);
     let caller = fleet.call("b", "checkout.shop:8080");
     fleet.pass(Duration::from_secs(35));
-    for (fraction, expected) in [(1.0, &["b errors_rising"][..]), (0.0, &[])] {
+    for (fraction, expected) in [(1.0, &["b errors_rising", "b path_unhealthy"][..]), (0.0, &[])] {
         ["us", "eu", "ap"].into_iter().for_each(|region| caller.fail(region, fraction));
         fleet.pass(Duration::from_secs(15));
         all_report(&mut fleet, &[]);
         for replica in REPLICAS {
             let status = fleet.get(replica, "/api/v1/status");
             let name = |it: &serde_json::Value| ["cluster", "kind"].map(|key| it[key].as_str().unwrap()).join(" ");
-            assert_eq!(Vec::from_iter(status["incidents"].as_array().into_iter().flatten().map(name)), expected);
+            let mut names = Vec::from_iter(status["incidents"].as_array().into_iter().flatten().map(name));
+            names.dedup();
+            assert_eq!(names, expected);
         }
     }
 }

@@ -141,7 +141,8 @@ fn a_drain_expires_on_time_on_a_replica_that_restarted() {
     let begun = fleet.elapsed();
     fleet.request("a", "POST", &format!("{DRAINS}?duration=50s"), US_1);
     pass(&mut fleet, 20);
-    // The wall clock does not follow simulated time, so a-1 must take the remaining time from the other replica.
+    // Its clock hides the downtime, so a-1 must take the remaining time from the other replica.
+    fleet.set_clock("a-1", -20);
     restart(&mut fleet, "a-1");
     fleet.crash("a");
     fleet.pass((begun + Duration::from_secs(48)).saturating_sub(fleet.elapsed()));

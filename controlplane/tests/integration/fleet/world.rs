@@ -33,6 +33,7 @@ use turmoil::Sim;
 use super::caller::{Caller, Calls};
 use super::client::{Assignment, Client, Received};
 use super::lease::SimLease;
+use super::wall::WallClock;
 use crate::common::net::SimNet;
 
 const TOPOLOGY: &str = "
@@ -70,8 +71,8 @@ struct Plane {
     /// `None` if this is the only replica.
     lease: Option<Arc<SimLease>>,
     topology: watch::Sender<Arc<Topology>>,
-    /// The services that the source lists at the next start.
-    services: Mutex<Arc<LocalServices>>,
+    services: watch::Sender<Arc<LocalServices>>,
+    clock: Arc<WallClock>,
     credentials: Arc<Credentials>,
     disk: MemoryDisk,
     seed: u64,
@@ -95,7 +96,8 @@ impl Plane {
     async fn live(self: Arc<Self>) -> turmoil::Result {
         let at = |port| SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), port);
         let status = SourceStatus { synced: true, ..SourceStatus::default() };
-        let (_services, services) = watch::channel(self.services.lock().clone());
+        self.clock.install();
+        let services = self.services.subscribe();
         let (_status, status) = watch::channel(Arc::new(status));
         let life = self.lives.fetch_add(1, Ordering::Relaxed);
         let publisher = match &self.lease {
@@ -152,6 +154,7 @@ pub struct Fleet {
     pub topology: Arc<Topology>,
     /// The client certificate.
     credentials: Arc<Credentials>,
+    began: jiff::Timestamp,
     /// How many clients were added.
     clients: usize,
     _certificates: tempfile::TempDir,
@@ -173,7 +176,7 @@ impl Fleet {
             .max_message_latency(Duration::from_millis(40))
             .tcp_capacity(1024)
             .build();
-        let lease = Arc::new(SimLease::default());
+        let (lease, began) = (Arc::new(SimLease::default()), jiff::Timestamp::now());
         let (mut planes, mut endpoints, received) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         for (n, (name, region, zone, backends)) in (0..).zip(CLUSTERS) {
             let host = format!("backends-{name}");
@@ -191,7 +194,8 @@ impl Fleet {
                     nodes: Mutex::new(if hosts.len() > 1 { listed(hosts) } else { Vec::new() }),
                     lease: (hosts.len() > 1).then(|| lease.clone()),
                     topology: watch::Sender::new(topology.clone()),
-                    services: Mutex::new(checkout(zone, &addresses)),
+                    services: watch::Sender::new(checkout(zone, &addresses, Health::Ready)),
+                    clock: Arc::new(WallClock::new(began)),
                     credentials: Arc::new(Credentials::from_files(&files).unwrap()),
                     disk: MemoryDisk::default(),
                     seed: seed + n + 100 * m,
@@ -215,6 +219,7 @@ impl Fleet {
             endpoints,
             topology,
             credentials,
+            began,
             clients: 0,
             _certificates: certificates,
         }
@@ -265,9 +270,27 @@ impl Fleet {
     /// Starts a client of the control plane `at` that reports 200 successful calls a second to `service`.
     pub fn call(&mut self, at: &str, service: &'static str) -> Caller {
         let (client, calls) = (self.client(at, service), Calls { per_second: 200.0, ..Calls::default() });
-        let caller = Caller { received: client.received.clone(), calls: Arc::new(Mutex::new(calls)) };
+        let (received, calls) = (client.received.clone(), Arc::new(Mutex::new(calls)));
+        let caller = Caller { received, calls, host: Arc::new(Mutex::new(client.host.clone())) };
         self.sim.client(client.id.clone(), caller.clone().run(client));
         caller
+    }
+
+    /// Runs a client of the control plane `at` that subscribes to `service`, and leaves before its first load report.
+    pub fn run_job(&mut self, at: &str, service: &'static str) {
+        let client = self.client(at, service);
+        let received = client.received.clone();
+        self.sim.client(client.id.clone(), async move {
+            let answered = async {
+                while received.lock().is_empty() {
+                    tokio::time::sleep(TICK).await;
+                }
+            };
+            tokio::select! {
+                ended = client.run() => ended,
+                () = answered => Ok(()),
+            }
+        });
     }
 
     /// Reads from the admin API of the control plane `at`.
@@ -428,7 +451,7 @@ impl Fleet {
             owner: Default::default(),
             take_over: false,
             by: "test".to_owned(),
-            at: jiff::Timestamp::now(),
+            at: self.now(),
         };
         let (answer, mut answered) = oneshot::channel();
         self.planes[at].1.send((command, answer)).unwrap();
@@ -461,6 +484,16 @@ impl Fleet {
     /// How much time has passed.
     pub fn elapsed(&self) -> Duration {
         self.sim.elapsed()
+    }
+
+    /// The true time of day.
+    pub fn now(&self) -> jiff::Timestamp {
+        self.began + self.elapsed()
+    }
+
+    /// Sets the clock of the control plane `of` so many seconds ahead.
+    pub fn set_clock(&self, of: &str, seconds: i64) {
+        self.planes[of].0.clock.set_ahead(seconds);
     }
 
     /// Lets this much time pass.
@@ -514,10 +547,30 @@ impl Fleet {
         self.planes[of].0.topology.send_replace(topology);
     }
 
-    /// Replaces the endpoints in the source of cluster `of`, effective at its control plane's next start.
+    /// Replaces the endpoints in the source of cluster `of`.
     pub fn replace_endpoints(&self, of: &str, addresses: &BTreeSet<SocketAddr>) {
+        self.list_endpoints(of, addresses, Health::Ready);
+    }
+
+    /// Gives all endpoints of cluster `of` this health, or removes them.
+    pub fn set_health(&self, of: &str, health: Option<Health>) {
+        let (_, region, ..) = CLUSTERS.iter().find(|(name, ..)| *name == of).unwrap();
+        let addresses = health.map(|_| self.endpoints[*region].clone()).unwrap_or_default();
+        self.list_endpoints(of, &addresses, health.unwrap_or(Health::Ready));
+    }
+
+    fn list_endpoints(&self, of: &str, addresses: &BTreeSet<SocketAddr>, health: Health) {
         let (.., zone, _) = CLUSTERS.iter().find(|(name, ..)| *name == of).unwrap();
-        *self.planes[of].0.services.lock() = checkout(zone, addresses);
+        for (plane, _) in self.planes.values().filter(|(plane, _)| plane.cluster.as_str() == of) {
+            plane.services.send_replace(checkout(zone, addresses, health));
+        }
+    }
+
+    /// Makes the pods of cluster `of` refuse connections, while they stay ready.
+    pub fn kill_pods(&mut self, of: &str) {
+        let (_, region, ..) = CLUSTERS.iter().find(|(name, ..)| *name == of).unwrap();
+        let closed = self.endpoints[*region].iter().map(|it| SocketAddr::new(it.ip(), it.port() + 100));
+        self.replace_endpoints(of, &closed.collect());
     }
 
     /// The ready endpoints of `other` that the control plane `of` has cached.
@@ -557,15 +610,10 @@ fn node_of(plane: &str) -> NodeName {
     NodeName::new(plane).unwrap()
 }
 
-/// `checkout.shop` with the ports 8080 and 9090, and ready endpoints at `addresses`.
-fn checkout(zone: &str, addresses: &BTreeSet<SocketAddr>) -> Arc<LocalServices> {
+/// `checkout.shop` with the ports 8080 and 9090, and endpoints at `addresses`.
+fn checkout(zone: &str, addresses: &BTreeSet<SocketAddr>, health: Health) -> Arc<LocalServices> {
     let id = ServiceId::new("checkout", "shop").unwrap();
-    let endpoint = |address: &SocketAddr| Endpoint {
-        address: *address,
-        weight: NonZeroU32::MIN,
-        health: Health::Ready,
-        shard: None,
-    };
+    let endpoint = |address: &SocketAddr| Endpoint { address: *address, weight: NonZeroU32::MIN, health, shard: None };
     let zones: EndpointsByZone =
         [(Some(ZoneName::new(zone).unwrap()), addresses.iter().map(endpoint).collect())].into();
     let service = LocalService {

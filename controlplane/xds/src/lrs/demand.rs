@@ -2,6 +2,7 @@
 //! steady traffic causes no gossip and no planning. Pure.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use portolan_core::catalog::served::NameScope;
@@ -34,15 +35,21 @@ const LEAST_CHANGE: f64 = 1.0;
 const BAND: f64 = 4.5;
 /// A series without calls ends when its average is below this.
 const IDLE: f64 = 0.05;
+/// How long the demand from before a fall is remembered. Probes take a while to show that calls stopped for lack of endpoints.
+pub const RECALL: Duration = Duration::from_secs(20);
+/// Calls that span less time are no demand worth remembering.
+const STEADY: Duration = Duration::from_secs(3);
 
 /// The demand of one replica's clients.
 #[derive(Debug)]
 pub struct Meter {
     series: BTreeMap<DemandKey, Series>,
+    /// The series that have ended recently.
+    ended: BTreeMap<DemandKey, Series>,
     updated: Duration,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Series {
     average: f64,
     /// The variance of the rates around the average.
@@ -55,6 +62,10 @@ struct Series {
     held_until: Duration,
     published: f64,
     published_at: Duration,
+    /// From its first call to its latest.
+    called: Range<Duration>,
+    /// The highest value that was published recently, and when it was replaced.
+    peak: (f64, Duration),
 }
 
 impl Meter {
@@ -64,9 +75,11 @@ impl Meter {
         let resumed = |rate| Series {
             stepped: now.saturating_sub(SMOOTHING),
             held_until: now + RECONNECT,
+            called: now..now + RECONNECT,
             ..Series::new(rate, now)
         };
-        Self { series: saved.into_iter().map(|(key, rate)| (key, resumed(rate))).collect(), updated: now }
+        let series = saved.into_iter().map(|(key, rate)| (key, resumed(rate))).collect();
+        Self { series, ended: BTreeMap::new(), updated: now }
     }
 
     /// Takes the current rates, and returns whether [`Meter::demand`] has changed.
@@ -79,8 +92,10 @@ impl Meter {
             series.smooth(rate, elapsed, now);
             let ended = rate == 0.0 && series.average < IDLE;
             changed |= ended | series.publish(now);
+            self.ended.extend(ended.then(|| (key.clone(), series.clone())));
             !ended
         });
+        self.ended.retain(|_, series| now <= series.called.end + RECALL);
         new.extend(rates);
         changed |= !new.is_empty();
         self.series.extend(new.into_iter().map(|(key, rate)| (key, Series::new(rate, now))));
@@ -90,6 +105,22 @@ impl Meter {
     /// The demand to publish.
     pub fn demand(&self) -> impl Iterator<Item = (&DemandKey, f64)> {
         self.series.iter().map(|(key, series)| (key, series.published))
+    }
+
+    /// The demand for `service` from before its calls stopped, if it had any `within` this time.
+    pub fn recent<'a>(
+        &'a self,
+        service: &'a ServiceId,
+        within: Duration,
+        now: Duration,
+    ) -> impl Iterator<Item = (&'a DemandKey, f64)> {
+        let first = (service.clone(), None, NameScope::Federation);
+        let own =
+            [&self.ended, &self.series].map(|all| all.range(&first..).take_while(move |(key, _)| key.0 == *service));
+        own.into_iter().flatten().filter_map(move |(key, Series { called, peak: (peak, at), published, .. })| {
+            let rate = if now <= *at + RECALL { peak.max(*published) } else { *published };
+            (called.start + STEADY <= called.end && now <= called.end + within).then_some((key, rate))
+        })
     }
 }
 
@@ -104,10 +135,15 @@ impl Series {
             held_until: now,
             published: rate,
             published_at: now,
+            called: now..now,
+            peak: (0.0, now),
         }
     }
 
     fn smooth(&mut self, rate: f64, elapsed: Duration, now: Duration) {
+        if rate > 0.0 {
+            self.called.end = now;
+        }
         if now < self.held_until && rate < self.average {
             return;
         }
@@ -138,6 +174,9 @@ impl Series {
         let due =
             (self.average - self.published).abs() > (fraction * self.published).max(LEAST_CHANGE).max(BAND * noise);
         if due {
+            if self.published >= self.peak.0 || now > self.peak.1 + RECALL {
+                self.peak = (self.published, now);
+            }
             (self.published, self.published_at) = (self.average, now);
         }
         due

@@ -12,6 +12,7 @@ use portolan_core::catalog::served::NameScope;
 use portolan_core::measurement::{MAX_AGE, Measurement, Subject, WINDOW};
 use portolan_core::networks::{ADDRESS_KEY, behind_gateways};
 use portolan_topology::names::{ClusterName, Locality};
+use portolan_topology::policy::Scope;
 use portolan_topology::topology::Topology;
 use tokio::time::Instant;
 
@@ -65,6 +66,8 @@ struct Tally {
     gateways: BTreeSet<ClusterName>,
     /// Who calls a route's backend there that the drain does not name. The gateways neither move nor count those calls.
     unnamed: Callers,
+    /// Who has stopped subscribing to a name that cannot leave the scope. A client's last calls are in no report.
+    left: Callers,
 }
 
 /// One client of each name, and when it last reported it.
@@ -120,14 +123,23 @@ impl DrainMeter {
     }
 
     /// Measures `subjects`, from the first call that lists each. `reporters` are those of all replicas, because a client's
-    /// two streams may reach different ones.
+    /// two streams may reach different ones. `leads_to` returns whether a name's calls may land in a scope.
     pub fn measure(
         &self,
         topology: &Topology,
         cluster: &ClusterName,
         subjects: BTreeMap<String, Subject>,
         reporters: &BTreeSet<u64>,
+        leads_to: impl Fn(&Target, &Scope) -> bool,
     ) -> BTreeMap<String, Measurement> {
+        let mut left = Vec::new();
+        for (name, client) in self.subscribers.take_ended(!subjects.is_empty()) {
+            let bound = target(&name).filter(|it| it.host.is_some() || it.name.scope == NameScope::Cluster);
+            let Some(bound) = bound.filter(|_| left.len() < MAX_NAMES) else { continue };
+            let concerned = subjects.iter().filter(|(_, it)| it.is_full && covers(it, Some(&bound)));
+            let concerned = concerned.filter(|(_, subject)| leads_to(&bound, &subject.scope));
+            left.extend(concerned.map(|(key, _)| (key.clone(), name.clone(), client.clone())));
+        }
         let silent = if subjects.is_empty() { Vec::new() } else { self.subscribers.except(reporters) };
         let (mut tallies, mut overdue) = (self.tallies.lock(), self.overdue.lock());
         let is_drained = |it: &Overdue| subjects.values().any(|subject| it.called(subject));
@@ -142,10 +154,14 @@ impl DrainMeter {
             let zones = behind_gateways(topology, cluster)
                 .flat_map(|it| it.zones.iter().filter_map(|zone| topology.locality(&it.name, Some(zone))));
             let remote = zones.filter(|zone| subject.scope.contains(zone)).map(|zone| zone.cluster).collect();
-            let (sequence, calls, earlier, calling, open, gateways, unnamed) = Default::default();
+            let (sequence, calls, earlier, calling, open, gateways, unnamed, left) = Default::default();
             let entry = tallies.entry(key).and_modify(|tally| tally.subject.is_full = subject.is_full);
-            entry.or_insert(Tally { subject, sequence, calls, earlier, calling, open, gateways, unnamed }).gateways =
-                remote;
+            entry
+                .or_insert(Tally { subject, sequence, calls, earlier, calling, open, gateways, unnamed, left })
+                .gateways = remote;
+        }
+        for (key, name, client) in left {
+            tallies.entry(key).and_modify(|tally| tally.left.note(short(&name), &short(&client).into()));
         }
         let measure = |tally: &mut Tally| {
             let mut found = tally.measure(cluster, &silent);
@@ -207,6 +223,11 @@ impl Tally {
                 "{client} in {cluster} calls the backend {backend} through a gateway, which does not apply this \
                  drain to it: add the backend to the drain's services"
             ));
+        }
+        for (name, client) in self.left.recent() {
+            found
+                .unmeasured
+                .add(format!("{client} in {cluster} has left, and may have called {name} without a report"));
         }
         for (client, names) in silent {
             if names.iter().any(|name| covers(&self.subject, target(name).as_ref())) {

@@ -17,6 +17,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use portolan_topology::names::{ClusterName, Locality, ServiceId, ServicePort};
 use portolan_topology::topology::Topology;
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::feed::{Caller, Input};
@@ -42,7 +43,7 @@ const SERIES_BYTES: usize = 1024;
 const METRIC_BYTES: usize = 512;
 
 /// Identifies a series by service, source and destination.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LoadKey {
     /// The service called.
     pub service: ServiceId,
@@ -58,7 +59,7 @@ pub struct LoadKey {
 pub(super) type SeriesKey = (LoadKey, Option<ServiceId>);
 
 /// A server load metric (ORCA), summed over the requests whose responses carried it.
-#[derive(Debug, Clone, Copy, PartialEq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize)]
 pub struct MetricSum {
     /// The number of responses that carried the metric.
     pub requests: u64,
@@ -107,7 +108,7 @@ pub(super) struct Calls {
 }
 
 /// The load of one key over the last window.
-#[derive(Debug, Clone, PartialEq, Default)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct Load {
     /// Requests begun per second.
     pub issued_per_second: f64,
@@ -150,6 +151,15 @@ pub struct LoadSnapshot {
 }
 
 impl LoadSnapshot {
+    /// Adds to the load of `key`.
+    #[doc(hidden)]
+    pub fn add(&mut self, key: LoadKey, load: Load) {
+        let loads = if key.endpoint.is_none() { &mut self.loads } else { &mut self.endpoints };
+        let sum = loads.entry(key).or_default();
+        sum.add_requests(&load);
+        load.metrics.into_iter().for_each(|(name, metric)| sum.metrics.entry(name).or_default().add(metric));
+    }
+
     /// First attempts per second by service and source, summed over all destinations.
     #[must_use]
     pub fn demand(&self) -> BTreeMap<(ServiceId, Locality), f64> {
@@ -261,11 +271,7 @@ impl LoadStore {
         let ((state, now), mut snapshot) = (self.current(), LoadSnapshot::default());
         for (key, series) in &state.series {
             let Some(service) = name(key).cloned() else { continue };
-            let (key, load) = (LoadKey { service, ..key.0.clone() }, series.load(now));
-            let loads = if key.endpoint.is_none() { &mut snapshot.loads } else { &mut snapshot.endpoints };
-            let sum = loads.entry(key).or_default();
-            sum.add_requests(&load);
-            load.metrics.into_iter().for_each(|(name, metric)| sum.metrics.entry(name).or_default().add(metric));
+            snapshot.add(LoadKey { service, ..key.0.clone() }, series.load(now));
         }
         snapshot
     }

@@ -59,6 +59,12 @@ pub trait Watcher: Send + Sync + 'static {
         true
     }
 
+    /// Whether it keeps every subscription that it has ever needed.
+    #[doc(hidden)]
+    fn never_unsubscribes(&self) -> bool {
+        false
+    }
+
     /// Whether its subscription to routes shows that it may call their service.
     #[doc(hidden)]
     fn is_client(&self) -> bool {
@@ -529,7 +535,7 @@ impl Topic {
             let outages = before.map(|it| it.outages.clone().after(&it.served, &served)).unwrap_or_default();
             Arc::new(Latest { served, routes, resolved, outages, common: Mutex::default() })
         });
-        cache.suspects.update(&self.leg, &latest);
+        cache.suspects.update(&self.leg, before, &latest, cache.watches.load(Ordering::Relaxed));
         latest
     }
 

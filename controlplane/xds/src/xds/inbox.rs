@@ -177,6 +177,10 @@ impl Watcher for Inbox {
         }
     }
 
+    fn never_unsubscribes(&self) -> bool {
+        matches!(&self.state.lock().routing, Routing::Gateway(Some(gateway)) if gateway.is_proxy)
+    }
+
     fn changed(&self, kind: Kind, name: &Arc<str>, lookup: Lookup) {
         self.changed_since(kind, name, lookup, None);
     }

@@ -17,14 +17,21 @@ impl ClientId {
     }
 }
 
+/// The most ended subscriptions that are kept between two calls of [`Subscribers::take_ended`].
+const MAX_ENDED: usize = 10_000;
+
 /// The EDS subscriptions of the clients of one replica.
 #[derive(Debug, Default)]
 pub struct Subscribers(Mutex<State>);
+
+type Ended = BTreeMap<Arc<str>, Arc<str>>;
 
 #[derive(Debug, Default)]
 struct State {
     changes: u64,
     clients: HashMap<ClientId, Names>,
+    /// While they are recorded, the names that lost a subscriber, each with the `node.id` of one.
+    ended: Option<Ended>,
 }
 
 #[derive(Debug, Default)]
@@ -46,7 +53,7 @@ pub(crate) struct Subscribed {
 
 impl Subscribers {
     pub(crate) fn add(self: &Arc<Self>, client: ClientId, node: &str, name: Arc<str>) -> Subscribed {
-        let State { changes, clients } = &mut *self.0.lock();
+        let State { changes, clients, .. } = &mut *self.0.lock();
         let names = clients.entry(client).or_insert_with(|| Names { node: node.into(), ..Names::default() });
         let streams = names.streams.entry(name.clone()).or_default();
         *streams += 1;
@@ -64,6 +71,11 @@ impl Subscribers {
         others.map(|(_, names)| (names.node.clone(), names.streams.keys().cloned().collect())).collect()
     }
 
+    /// The subscriptions that have ended since the last call, if that asked to `record` them.
+    pub(crate) fn take_ended(&self, record: bool) -> Ended {
+        std::mem::replace(&mut self.0.lock().ended, record.then(Ended::new)).unwrap_or_default()
+    }
+
     /// The names that `client` subscribes to, if they have changed since `version`, which is then updated. Start with 0.
     pub(crate) fn changed(&self, client: ClientId, version: &mut u64) -> Option<Vec<Arc<str>>> {
         let state = self.0.lock();
@@ -76,12 +88,15 @@ impl Subscribers {
 
 impl Drop for Subscribed {
     fn drop(&mut self) {
-        let State { changes, clients } = &mut *self.subscribers.0.lock();
+        let State { changes, clients, ended } = &mut *self.subscribers.0.lock();
         let Some(names) = clients.get_mut(&self.client) else { return };
         let Some(streams) = names.streams.get_mut(&self.name) else { return };
         *streams -= 1;
         if *streams == 0 {
             names.streams.remove(&self.name);
+            if let Some(ended) = ended.as_mut().filter(|it| it.len() < MAX_ENDED) {
+                ended.insert(self.name.clone(), names.node.clone());
+            }
             *changes += 1;
             names.version = *changes;
         }

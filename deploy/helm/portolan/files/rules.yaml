@@ -92,8 +92,9 @@ groups:
           summary: "Part of the source of {{ $labels.instance }} is invalid or unreadable."
           runbook_url: docs/monitoring.md#portolansourceerrors
       - alert: PortolanUnhealthyPaths
-        expr: sum without (state) (portolan_unhealthy_paths{state=~"degraded|unreachable|recovering"}) > 0
-        for: 10m
+        # A fault that is only observed stays `suspect`, and counts as usual after ten minutes.
+        expr: sum without (state) (portolan_unhealthy_paths) > 0
+        for: 5m
         labels: {severity: warning}
         annotations:
           summary: "Calls on {{ $value }} paths fail or are slow, although their pods are Ready."
@@ -161,6 +162,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} reports two control planes under one cluster name."
           runbook_url: docs/monitoring.md#portolanduplicatecluster
+      - alert: PortolanClockWrong
+        expr: portolan_problems{kind="clock_wrong"} > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The clock of {{ $labels.instance }} differs from those of other control planes."
+          runbook_url: docs/monitoring.md#portolanclockwrong
       - alert: PortolanUnknownName
         expr: portolan_problems{kind="unknown_name"} > 0
         for: 5m

@@ -241,6 +241,7 @@ impl Report {
                     self.findings.extend(plane::objects(&status));
                 }
                 self.findings.extend(plane::evaluate(&status, topology));
+                self.add_new(plane::federation(&extension));
                 self.add_new(extension.problems.into_iter().map(plane::problem).collect());
                 self.add_new(extension.incidents.iter().map(|it| plane::incident(it, self.all_clusters)).collect());
                 // Older versions have neither this route nor the hardening settings.

@@ -1,6 +1,6 @@
 //! Evaluates the status of a running control plane. Pure.
 
-use portolan_server::admin::model::{Incident, Problem, Severity, Status};
+use portolan_server::admin::model::{Extension, Incident, Problem, Severity, Status};
 use portolan_server::admin::words::{self, age};
 use portolan_topology::topology::Topology;
 use portolan_topology::view::Liveness;
@@ -52,6 +52,16 @@ pub(super) fn problem(Problem { kind, severity, message, fix, .. }: Problem) -> 
 pub(super) fn incident(incident: &Incident, fails: bool) -> Finding {
     let (seen, next) = (words::status::incident(incident), format!("run portolan status against {}", incident.cluster));
     if fails { Finding::bad("incident", seen, next) } else { Finding::warning("incident", seen, next) }
+}
+
+/// Warns of overloaded clusters, and of those whose incidents are unknown.
+pub(super) fn federation(extension: &Extension) -> Vec<Finding> {
+    let overload = |seen| Finding::warning("capacity", seen, "add pods there; portolan explain shows who calls them");
+    let unknown = |seen| Finding::warning("incident", seen, "run portolan check against each of them");
+    words::status::overloads(extension)
+        .map(overload)
+        .chain(words::status::blind_spots(extension).map(unknown))
+        .collect()
 }
 
 fn version(status: &Status) -> Finding {

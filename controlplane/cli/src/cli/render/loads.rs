@@ -1,12 +1,12 @@
 //! The load that clients report, as a table.
 
-use portolan_server::admin::model::{LoadFigures, Loads};
+use portolan_server::admin::model::{Extended, LoadFigures, Loads, LoadsCoverage};
 
 use super::NONE;
 use crate::cli::format::table;
 
 /// One row per source and destination. `wide` adds ORCA metrics and a row for each reported endpoint.
-pub(crate) fn loads(loads: &Loads, wide: bool) -> String {
+pub(crate) fn loads(Extended { base: loads, extension, .. }: &Extended<Loads, LoadsCoverage>, wide: bool) -> String {
     let mut header = vec!["FROM", "TO", "REQUESTS", "OK", "FAILED", "OPEN"];
     if wide {
         header.insert(2, "ENDPOINT");
@@ -40,7 +40,10 @@ pub(crate) fn loads(loads: &Loads, wide: bool) -> String {
         }
     }
     let mut text = table(&header, &rows) + &hanging;
-    if loads.loads.is_empty() {
+    for replica in &extension.missing_replicas {
+        text.push_str(&format!("! replica {replica} did not answer, so the calls of its clients are missing\n"));
+    }
+    if loads.loads.is_empty() && extension.missing_replicas.is_empty() {
         text.push_str(&format!("! no client has reported requests to {}\n", loads.service));
     }
     text
@@ -59,7 +62,7 @@ mod tests {
 
     use super::*;
 
-    fn reported() -> Loads {
+    fn reported() -> Extended<Loads, LoadsCoverage> {
         let locality =
             |region: &str, zone: &str, cluster: &str| json!({"region": region, "zone": zone, "cluster": cluster});
         let here = locality("us-east", "us-east-1a", "use1-a");
@@ -87,8 +90,14 @@ us-east-1a/use1-a  us-west-2a/usw2-a  0 rps     0     0       4
 ! us-west-2a/usw2-a: requests from us-east-1a/use1-a are in flight, and none completes
 "
         );
-        let nothing = Loads { loads: Vec::new(), ..reported() };
+        let mut nothing = reported();
+        nothing.base.loads.clear();
         assert!(loads(&nothing, false).ends_with("OPEN\n! no client has reported requests to checkout.shop\n"));
+        nothing.extension.missing_replicas.push("portolan-1".parse().unwrap());
+        assert!(
+            loads(&nothing, false)
+                .ends_with("OPEN\n! replica portolan-1 did not answer, so the calls of its clients are missing\n")
+        );
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use portolan_core::catalog::what_if::model::{Case, Outcome, Prediction, Row, ServicePrediction};
+use portolan_core::catalog::what_if::model::{Case, Outcome, Prediction, Row, ServicePrediction, UNKNOWN_CAPACITY};
 use portolan_topology::feedback::CapacitySource;
 use portolan_topology::names::ServiceId;
 
@@ -29,12 +29,15 @@ pub(in crate::cli) fn prediction(prediction: &Prediction, wide: bool) -> String 
 
 /// Renders one case. `brief` omits the locality table and the services that are ok.
 fn case(case: &Case, brief: bool, wide: bool) -> String {
-    let is_affected = |service: &&ServicePrediction| service.after.outcome != Outcome::Ok;
+    let is_affected =
+        |service: &&ServicePrediction| service.after.outcome != Outcome::Ok || troubles(service).count() > 0;
     let outcomes: BTreeSet<Outcome> = case.services.iter().map(|service| service.after.outcome).collect();
     let count = |outcome| case.services.iter().filter(|service| service.after.outcome == outcome).count();
     let counts = Vec::from_iter(outcomes.into_iter().rev().map(|outcome| format!("{} {outcome}", count(outcome))));
     let counts = if counts.is_empty() { "none".to_owned() } else { counts.join(", ") };
-    let mut text = format!("{} (services: {counts})\n", case.name);
+    let doubted = case.services.iter().filter(|service| !service.doubts.is_empty()).count();
+    let doubted = if doubted > 0 { format!("; {doubted} in doubt") } else { String::new() };
+    let mut text = format!("{} (services: {counts}{doubted})\n", case.name);
     let mut add = |header: &[&str], rows: Vec<Vec<String>>| {
         if !rows.is_empty() {
             text.extend(table(header, &rows).lines().map(|line| format!("  {line}\n")));
@@ -58,7 +61,14 @@ fn case(case: &Case, brief: bool, wide: bool) -> String {
         })
     });
     add(&["SERVICE", "FROM", "TO", "REQ/S"], flows.collect());
+    let doubts = BTreeSet::from_iter(case.services.iter().flat_map(troubles));
+    text.extend(doubts.into_iter().map(|doubt| format!("  ! {doubt}\n")));
     text
+}
+
+/// The doubts that its row does not explain.
+fn troubles(service: &ServicePrediction) -> impl Iterator<Item = &String> {
+    service.doubts.iter().filter(|doubt| *doubt != UNKNOWN_CAPACITY)
 }
 
 fn locality_row(Row { locality, before, after, .. }: &Row) -> Vec<String> {
@@ -85,9 +95,10 @@ fn service_row(service: &ServicePrediction) -> Vec<String> {
         (Some(pods), None) => format!("+{pods}"),
         (Some(pods), Some(localities)) => format!("+{pods} ({localities})"),
     };
+    let doubt = if service.doubts.is_empty() { "" } else { " (in doubt)" };
     vec![
         service.service.to_string(),
-        change(before.outcome.to_string(), after.outcome.to_string()),
+        change(before.outcome.to_string(), after.outcome.to_string()) + doubt,
         change(rate(before.demand), rate(after.demand)),
         change(percent(before.utilization), percent(after.utilization)),
         capacity.to_owned(),

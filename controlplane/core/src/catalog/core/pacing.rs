@@ -67,9 +67,10 @@ impl Core {
         let target = reconcile::digest(wanted, &standby_set);
         // No client has seen a plan that was withheld, so nothing ramps from it.
         let before = self.plans.get(key).filter(|planned| !planned.unanswered);
-        let previous = match before {
-            Some(planned) => Some(planned.paced.paced()),
-            None => {
+        let previous = match (self.adopted.get(key), before) {
+            (Some(Some(adopted)), _) => Some(adopted.clone()),
+            (None, Some(planned)) => Some(planned.paced.paced()),
+            _ => {
                 let remembered = self.remembered.get(key);
                 let replayed = self.planner.replay_drains(key, prepared, remembered.map(|it| it.used), now);
                 replayed.or_else(|| remembered.map(|remembered| remembered.resumed(now)))

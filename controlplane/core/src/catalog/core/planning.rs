@@ -86,6 +86,7 @@ impl Core {
                 if before.is_none_or(|before| !before.paced.paced().resumes_like(&planned.paced)) {
                     self.unsaved_plans.insert(key.clone());
                 }
+                self.adopted.remove(&key);
                 if !planned.unanswered {
                     self.remembered.remove(&key);
                     let before = before.filter(|before| !before.unanswered).map(|before| before.served.clone());

@@ -30,25 +30,32 @@ pub struct Subscription {
     pub via: Option<Via>,
     pub served: Arc<ServedService>,
     pub modes: Modes,
+    /// False if only a [`Hold`] keeps it.
+    pub is_own: bool,
 }
+
+/// Keeps a query planned for the clients of another replica.
+#[derive(Debug)]
+pub struct Hold(#[expect(dead_code, reason = "its slot counts the references")] Arc<()>);
 
 impl Core {
     /// The subscriptions of each service that was planned, or lost a subscriber, since the last call.
     pub(in crate::catalog) fn take_planned(&mut self, now: Duration) -> Vec<(ServiceId, Vec<Subscription>)> {
         let services = std::mem::take(&mut self.planned);
-        let subscription = |call: &Call| {
+        let subscription = |(call, slot): (&Call, &Slot)| {
             let planned = self.plans.get(&Some(plan_key(call, self.port_of(call, now)?)).filter(Key::is_served)?)?;
             Some(Subscription {
                 query: call.query.clone(),
                 via: call.via.clone(),
                 served: planned.served.clone(),
                 modes: planned.served.policy.modes,
+                is_own: slot.is_subscribed(),
             })
         };
         let of = |service| {
-            let mut calls: Vec<_> = self.slots.get(service).into_iter().flat_map(FlatMap::keys).collect();
+            let mut calls: Vec<_> = self.slots.get(service).into_iter().flatten().collect();
             // A locality has one estimator, which takes the last plan. A backend's calls mostly come through its routes.
-            calls.sort_by_key(|call| &call.via);
+            calls.sort_by_key(|(call, _)| &call.via);
             calls.into_iter().filter_map(subscription).collect()
         };
         services.iter().map(|service| (service.clone(), of(service))).collect()
@@ -62,9 +69,11 @@ impl Core {
     /// Subscribes to `query`. The receiver has an answer immediately.
     pub(in crate::catalog) fn watch(&mut self, query: impl Into<Call>, now: Duration) -> Subscriber {
         let query: Call = query.into();
-        let slot = self.slots.get(&query.service).and_then(|slots| slots.get(&query));
+        let slot = self.slots.get_mut(&query.service).and_then(|slots| slots.get_mut(&query));
         // A query that has lost all subscribers is planned again below, and keeps its ramp state.
         if let Some(slot) = slot.filter(|slot| slot.is_watched()) {
+            self.planned.extend((!slot.is_subscribed()).then(|| query.service.clone()));
+            slot.was_subscribed = true;
             return slot.publisher.subscribe();
         }
         // The replan below updates only this query, so first apply pending changes to the service's other queries.
@@ -83,10 +92,21 @@ impl Core {
         if let Some(via) = &query.via {
             self.backends.entry(via.dialed.service.clone()).or_default().insert(query.service.clone());
         }
-        let slot = Slot::new(served);
+        let mut slot = Slot::new(served);
+        slot.was_subscribed = true;
         let receiver = slot.publisher.subscribe();
         self.slots.entry(query.service.clone()).or_default().insert(query, slot);
         receiver
+    }
+
+    pub(in crate::catalog) fn hold(&mut self, query: &Call, now: Duration) -> Hold {
+        let _subscriber = self.watch(query.clone(), now);
+        let hold = self.slot(query).map(|slot| {
+            let hold = slot.hold.upgrade().unwrap_or_default();
+            slot.hold = Arc::downgrade(&hold);
+            hold
+        });
+        Hold(hold.unwrap_or_default())
     }
 
     /// The channel of a subscribed query.
@@ -139,9 +159,14 @@ impl Core {
     /// Removes queries without subscribers, and plans that no query uses.
     pub(super) fn forget(&mut self, now: Duration) {
         for (service, slots) in &mut self.slots {
-            let before = slots.len();
-            slots.retain(|_, slot| slot.is_watched());
-            if slots.len() < before {
+            let mut has_lost = false;
+            slots.retain(|_, slot| {
+                let is_subscribed = slot.is_subscribed();
+                has_lost |= (std::mem::replace(&mut slot.was_subscribed, is_subscribed) && !is_subscribed)
+                    || !slot.is_watched();
+                slot.is_watched()
+            });
+            if has_lost {
                 self.planned.insert(service.clone());
             }
         }
@@ -161,6 +186,7 @@ impl Core {
         let unused = self.plans.iter().map(|(key, _)| key).filter(|key| !is_used(key)).cloned().collect();
         for (key, planned) in self.plans.take_unused(unused) {
             self.unsaved_plans.insert(key.clone());
+            self.adopted.remove(&key);
             // Unpacked, so that it does not keep the answer and its endpoints.
             self.remembered.insert(key, Remembered { paced: planned.paced.paced().into(), used: now });
         }

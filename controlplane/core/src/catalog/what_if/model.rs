@@ -49,7 +49,13 @@ pub struct ServicePrediction {
     pub pods_needed: Option<u32>,
     pub localities: Vec<Row>,
     pub flows: Vec<Flow>,
+    /// Why the localities that get more calls may do worse than predicted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub doubts: Vec<String>,
 }
+
+/// The most common of [`ServicePrediction::doubts`].
+pub const UNKNOWN_CAPACITY: &str = "its capacity is unknown";
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

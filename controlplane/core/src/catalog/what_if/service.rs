@@ -326,6 +326,7 @@ impl<'a> Service<'a> {
             pods_needed,
             localities: rows.into_values().collect(),
             flows: if with_flows { compare_flows(before, &after) } else { Vec::new() },
+            doubts: Vec::new(),
         }
     }
 

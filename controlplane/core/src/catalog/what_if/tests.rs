@@ -46,7 +46,7 @@ fn ask_in(world: &World, question: &Question, context: &Context) -> Result<Predi
 }
 
 fn ask(world: &World, question: &Question) -> Result<Prediction, Error> {
-    ask_in(world, question, &Context { exported: world.inputs.local.clone(), overrides: Vec::new() })
+    ask_in(world, question, &Context { exported: world.inputs.local.clone(), ..Context::default() })
 }
 
 fn only(prediction: Result<Prediction, Error>) -> ServicePrediction {
@@ -216,7 +216,7 @@ fn demand_is_unserved_where_its_boundary_has_nothing_left() {
 fn local_drains_and_private_endpoints_apply_to_their_own_cluster() {
     let world = world(None);
     let local = LocalOverride { cluster: cluster("west-a"), spec: drain("e1", &[]), expires_in_seconds: 60 };
-    let context = Context { exported: world.inputs.local.clone(), overrides: vec![local] };
+    let context = Context { exported: world.inputs.local.clone(), overrides: vec![local], incidents: Vec::new() };
     assert_eq!(loads(&only(ask_in(&world, &lose(&["zone=w1"]), &context))), [100.0, 200.0, 0.0]);
 
     let private = Context { exported: Arc::new(LocalServices { synced: true, ..Default::default() }), ..context };
@@ -275,7 +275,7 @@ fn the_stable_backend_takes_the_load_of_a_canary_that_is_lost_or_drained() {
         assert_eq!((cart.before.demand, cart.after.outcome, loads(cart)), (300.0, Outcome::Ok, vec![0.0, 0.0, 320.0]));
         assert_eq!((next.before.demand, next.after.outcome, loads(next)), (20.0, Outcome::Ok, vec![0.0]));
     }
-    let context = Context { exported: world.inputs.local.clone(), overrides: Vec::new() };
+    let context = Context { exported: world.inputs.local.clone(), ..Context::default() };
     let dialed = predict(world.core.planner.clone(), world.now, &lose(&["region=east"]), &context, |_| true, || false);
     assert_eq!(only(dialed).after.outcome, Outcome::NoEndpoints, "its own name has nowhere to go");
 }
@@ -330,7 +330,7 @@ fn the_calls_to_an_unexported_canary_outlast_its_cluster_if_the_stable_backend_i
     for world in [with_canary(world(None)), without_demand(with_canary(world(None)))] {
         let mut exported = world.inputs.local.as_ref().clone();
         exported.services.remove(&service("next.shop"));
-        let context = Context { exported: Arc::new(exported), overrides: Vec::new() };
+        let context = Context { exported: Arc::new(exported), ..Context::default() };
         let outcomes = |texts| split_outcomes(ask_in(&world, &lose(texts), &context));
         assert_eq!(outcomes(&["region=east"]), [Outcome::Ok; 2]);
         assert_eq!(outcomes(&["region=east", "region=west"]), [Outcome::NoEndpoints; 2]);
@@ -376,7 +376,7 @@ fn the_worst_called_port_represents_the_service() {
 #[test]
 fn failover_demand_is_that_after_the_worst_loss_whatever_the_pods_can_serve() {
     let demand = |world: &World, exported| {
-        let context = Context { exported, overrides: Vec::new() };
+        let context = Context { exported, ..Context::default() };
         failover_demand::of_all(world.core.planner.clone(), world.now, &context, |_| false)[&service(SERVICE)].round()
     };
     for capacity in [None, Some(10), Some(1000)] {

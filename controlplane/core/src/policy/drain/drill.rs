@@ -5,7 +5,6 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use portolan_federation::clock;
 use portolan_federation::policy::model::PolicyChange;
 use portolan_topology::duration::DurationText;
 use portolan_topology::names::ServiceId;
@@ -69,9 +68,9 @@ impl PolicyService {
             force,
             reason: "failover drill; ends by itself unless `portolan drill` renews it".to_owned(),
         };
-        let change = renewed(spec, &Renewal { percent: 0, over: lease, lease })?;
+        let change = renewed(spec, &Renewal { percent: 0, over: lease, lease }, self.now())?;
         let set = self.current_set().await?;
-        if let Some((stored, spec)) = running(&set, clock::now()) {
+        if let Some((stored, spec)) = running(&set, self.now()) {
             let (scope, by) = (&spec.scope, one_line(&stored.by));
             let error =
                 format!("{by} is running a drill of {scope}; wait, or abort it with `portolan policy delete {KEY}`");
@@ -88,10 +87,10 @@ impl PolicyService {
 
     pub async fn renew_drill(&self, id: u64, renewal: &Renewal, writer: Writer) -> Result<(), Refusal> {
         let set = self.current_set().await?;
-        let own = running(&set, clock::now()).filter(|(stored, _)| stored.created == id);
+        let own = running(&set, self.now()).filter(|(stored, _)| stored.created == id);
         let (stored, spec) = own.ok_or_else(|| Refusal::not_found(format!("{KEY} has expired or was deleted")))?;
         let options = WriteOptions { expect_revision: Some(stored.revision), ..WriteOptions::default() };
-        self.write(renewed(spec.clone(), renewal)?, &options, writer).await.map(drop)
+        self.write(renewed(spec.clone(), renewal, self.now())?, &options, writer).await.map(drop)
     }
 
     /// Deletes the drill's Drain, if it still exists.
@@ -115,7 +114,11 @@ fn ramp(DurationText(duration): DurationText) -> Result<Duration, Refusal> {
     (duration <= MAX_RAMP).then_some(duration).ok_or_else(too_long)
 }
 
-fn renewed(mut spec: DrainSpec, Renewal { percent, over, lease }: &Renewal) -> Result<PolicyChange, Refusal> {
+fn renewed(
+    mut spec: DrainSpec,
+    Renewal { percent, over, lease }: &Renewal,
+    now: Timestamp,
+) -> Result<PolicyChange, Refusal> {
     if !LEASES.contains(&lease.0) {
         let [least, most] = [LEASES.start(), LEASES.end()].map(|it| DurationText(*it));
         return Err(Refusal::invalid(format!("a drill's lease lasts from {least} to {most}, not {lease}")));
@@ -123,7 +126,7 @@ fn renewed(mut spec: DrainSpec, Renewal { percent, over, lease }: &Renewal) -> R
     if *percent > 100 {
         return Err(Refusal::invalid(format!("`percent` must be from 0 to 100, not {percent}")));
     }
-    let end = clock::now() + lease.0;
+    let end = now + lease.0;
     spec.end_time = Some(end);
     (spec.percent, spec.over, spec.start_time) = match percent {
         // A Drain cannot have 0%. This one is pending until its last millisecond, and gets a full drain's safety check.

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use jiff::Timestamp;
-use portolan_federation::clock;
 use portolan_federation::policy::model::PolicyChange;
 use portolan_topology::diagnostic::nearest;
 use portolan_topology::duration::DurationText;
@@ -46,7 +45,7 @@ impl PolicyService {
         let Drain { name, spec: DrainSpec { scope, percent, over, restore_over, .. } } = drain;
         let effect =
             Effect::Drain { scope, percent, over: DurationText(over), restore_over: DurationText(restore_over) };
-        Ok((Override { name, effect, services, reason, by, at: clock::now() }, warnings))
+        Ok((Override { name, effect, services, reason, by, at: self.now() }, warnings))
     }
 
     /// Rejects a service that no cluster is known to have.
@@ -69,7 +68,7 @@ impl PolicyService {
         let after = with_drains(&set, active.0.iter().filter_map(as_drain).chain([drain.clone()]));
         let inputs = self.catalog.snapshot();
         let callers = self.callers(&inputs);
-        let mut stranded = stranded_at(&inputs, &callers, &after, &[drain], clock::now());
+        let mut stranded = stranded_at(&inputs, &callers, &after, &[drain], self.now());
         stranded.retain(|it| affects(it, &inputs, &self.cluster));
         match Problem::new(&stranded, BTreeMap::new()) {
             None => Ok(Vec::new()),

@@ -1,5 +1,6 @@
 //! Drains: starting and ending them by scope, their progress, and the services that they would leave without endpoints.
 
+pub mod current;
 pub mod drill;
 #[allow(clippy::unwrap_used, reason = "test fixtures, where a panic fails the test")]
 pub mod fixtures;
@@ -10,7 +11,6 @@ pub(super) mod reach;
 
 use std::collections::BTreeSet;
 
-use portolan_federation::clock;
 use portolan_federation::policy::model::PolicyChange;
 use portolan_topology::policy::model::PolicyObject;
 use portolan_topology::policy::model::parse;
@@ -27,7 +27,7 @@ impl PolicyService {
     pub async fn drain(&self, body: &[u8], options: &WriteOptions, writer: Writer) -> Result<Written, Refusal> {
         let given = spec_of(body)?;
         let drain = self.parse_drain(&given)?;
-        let command = local::command(&drain.spec, &given, clock::now());
+        let command = local::command(&drain.spec, &given, self.now());
         let written = self.write(PolicyChange::Apply(vec![PolicyObject::Drain(drain)]), options, writer).await;
         written.map_err(|refusal| match refusal.reason() {
             // The command comes last, so that the command line can add the flags that select this control plane.

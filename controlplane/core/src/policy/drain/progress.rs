@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use portolan_federation::policy::model::Change;
 use portolan_topology::names::{ClusterName, Locality, ServiceId};
 use portolan_topology::plan::{PlannedLocality, Route};
-use portolan_topology::policy::model::{Effective, PolicyObject, PolicySet, StoredPolicy};
+use portolan_topology::policy::model::{Effective, PolicyObject, PolicySet};
 use portolan_topology::policy::{ActiveDrain, Drain, DrainSpec, EffectivePolicy, Scope};
 use portolan_topology::view::{Liveness, ServiceView};
 use serde::Serialize;
@@ -62,11 +62,10 @@ pub(crate) struct Progress {
     pub(crate) stranded: Vec<Stranded>,
 }
 
-/// When `drain`, stored as `stored`, got its current drain settings. Changing the reason or a future end time does not
+/// When `drain`, which was written with this revision and time, got its current drain settings. Changing the reason or a future end time does not
 /// restart the ramp, but reactivating an ended Drain does. `history` lists its changes, oldest first.
-pub(crate) fn drains_since(drain: &Drain, stored: &StoredPolicy, history: &[Change]) -> Timestamp {
-    let mut since = stored.at;
-    for change in history.iter().rev().filter(|change| change.revision < stored.revision) {
+pub(crate) fn drains_since(drain: &Drain, (revision, mut since): (u64, Timestamp), history: &[Change]) -> Timestamp {
+    for change in history.iter().rev().filter(|change| change.revision < revision) {
         match &change.object {
             Some(PolicyObject::Drain(before))
                 if has_same_effect(&before.spec, &drain.spec) && before.spec.end_time.is_none_or(|end| since < end) =>
@@ -135,7 +134,9 @@ pub(crate) fn progress(
 }
 
 /// The phase, and the fraction of the Drain's `percent` that is in effect at `now`.
-fn way(spec: &DrainSpec, since: Timestamp, now: Timestamp) -> (Phase, f64) {
+pub(super) fn way(spec: &DrainSpec, since: Timestamp, now: Timestamp) -> (Phase, f64) {
+    // It applies from its arrival, even if its writer's clock was ahead.
+    let since = since.min(now);
     let start = spec.start_time.map_or(since, |start| start.max(since));
     if now < start {
         return (Phase::Pending, 0.0);
@@ -312,8 +313,7 @@ mod tests {
             }
         };
         let history = [change(1, 0, &before), change(2, 50, &after)];
-        let stored = set(std::slice::from_ref(&after)).objects.into_values().next().unwrap();
-        drains_since(&after, &StoredPolicy { revision: 2, at: at(50), ..(*stored).clone() }, &history)
+        drains_since(&after, (2, at(50)), &history)
     }
 
     #[test]

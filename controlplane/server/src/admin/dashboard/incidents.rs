@@ -2,9 +2,6 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use portolan_federation::clock;
-use portolan_topology::policy::DrainSpec;
-use portolan_topology::policy::model::PolicyObject;
 use portolan_topology::view::Liveness;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -32,23 +29,10 @@ impl Onsets {
     }
 }
 
-/// The drains that have begun and not ended.
-pub(super) fn drains(admin: &Admin) -> Vec<DrainSpec> {
-    let (policy, now) = (admin.catalog.with_inputs(|inputs| inputs.policy.clone()), clock::now());
-    let drains = policy.iter().flat_map(|policy| policy.objects.values()).filter_map(|stored| match &stored.object {
-        PolicyObject::Drain(drain) => Some(&drain.spec),
-        PolicyObject::TrafficPolicy(_) => None,
-    });
-    let begun = drains.filter(|spec| spec.start_time.is_none_or(|start| start <= now));
-    begun.filter(|spec| spec.end_time.is_none_or(|end| now < end)).cloned().collect()
-}
-
 /// The outages, and the other incidents. Whole clusters come first, because they explain much of the rest.
 pub(super) fn current(admin: &Admin, Extended { base: status, extension }: &Extended<Status>) -> [Vec<Note>; 2] {
     let down = status.clusters.iter().filter(|it| it.state != Liveness::Failed && it.ready == 0 && it.total > 0);
     let mut others = Vec::from_iter(down.map(|it| Note::incident(format!("{}: no endpoint is ready", it.name))));
-    let drain = |it: &DrainSpec| Note::incident(format!("{} has a drain of {}%: {}", it.scope, it.percent, it.reason));
-    others.extend(drains(admin).iter().map(drain));
     others.extend(all_notes(status, extension, false).into_iter().filter(|note| !note.is_advice));
     others.extend(
         admin.feedback.outflows.borrow().iter().map(|(service, it)| Note::incident(format!("{service}: {it}"))),

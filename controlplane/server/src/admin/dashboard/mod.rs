@@ -17,6 +17,7 @@ use std::time::Duration;
 use axum::extract::{Path, Query, State};
 use axum::routing::get;
 use axum::{Json, Router};
+use portolan_core::incidents::elsewhere;
 use portolan_core::policy::Refusal;
 use portolan_topology::plan::Plan;
 use serde_json::{Value, json};
@@ -27,12 +28,15 @@ pub(crate) use self::recorder::{Recorded, record};
 use super::model::{Explained, Extended, PlanBasis};
 use super::routes::{BackendShown, RuleShown};
 use super::words::plan::{because, because_of_path, caveats, tier};
+use super::words::status::incident;
 use super::{Admin, api};
 
 /// The minimum time for which a summary is cached. The page polls once a second.
 const SUMMARY_AGE: Duration = Duration::from_millis(900);
 /// The minimum time for which a list is cached.
 const LIST_AGE: Duration = Duration::from_secs(3);
+/// The most unhealthy paths on a service's page.
+const MAX_PATHS: usize = 20;
 
 struct Dashboard {
     admin: Arc<Admin>,
@@ -103,6 +107,12 @@ async fn explain(State(dashboard): Shared, service: Path<String>, from: Query<ap
     };
     let rule =
         |it: &RuleShown| json!({"matches": it.matches, "backends": Vec::from_iter(it.backends.iter().map(backend))});
+    let (loads, missing_replicas) = admin.questions.loads(&base.service).await;
+    let own = admin.feedback.paths.borrow().clone();
+    let own = own.iter().filter(|it| it.service == base.service).map(ToString::to_string);
+    let others = admin.catalog.with_inputs(|inputs| elsewhere(admin.federation.exchange(), inputs)).into_iter();
+    let others = others.filter(|it| it.service.as_ref().map_or(it.locality.is_some(), |it| *it == base.service));
+    let troubles = Vec::from_iter(own.take(MAX_PATHS).chain(others.map(|it| incident(&it))));
     let is_routed = !extension.rules.is_empty();
     Ok(Json(json!({
         "port": base.port,
@@ -110,7 +120,9 @@ async fn explain(State(dashboard): Shared, service: Path<String>, from: Query<ap
         "rows": rows(&base.plan, &extension),
         "rules": Vec::from_iter(extension.rules.iter().map(rule)),
         "flows": if is_routed { traffic::of_routes(admin, &base.service) } else { traffic::of_loads(&extension.loads) },
-        "measured": traffic::measured(&admin.loads.snapshot_of(&base.service))["flows"],
+        "measured": traffic::measured(&loads)["flows"],
+        "missingReplicas": missing_replicas,
+        "troubles": troubles,
         "graphs": admin.recorded.graphs(&base.service),
         "notes": caveats(&Explained { routes: if is_routed { 0 } else { base.routes }, ..base.clone() }, &extension),
     })))

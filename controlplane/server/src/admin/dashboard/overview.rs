@@ -1,5 +1,6 @@
 //! The overview of clusters and problems. Its size does not grow with the number of services.
 
+use portolan_topology::names::Locality;
 use serde_json::{Value, json};
 
 use super::incidents;
@@ -21,21 +22,36 @@ pub(super) fn of(admin: &Admin) -> Value {
         extension.service_notes.get_mut(service).into_iter().for_each(|notes| notes.retain(|note| note != outflow));
     }
     let advice = truncated(all_notes(&status, &extension, false).into_iter().filter(|note| note.is_advice).collect());
-    let (topology, drains) = (admin.topology.borrow().clone(), incidents::drains(admin));
+    let (inputs, incidents) = (admin.catalog.snapshot(), admin.all_incidents());
+    let topology = &inputs.topology;
     let clusters = status.clusters.iter().map(|cluster| {
         let localities = cluster.zones.iter().filter_map(|zone| topology.locality(&cluster.name, Some(zone)));
         let localities: Vec<_> = localities.collect();
-        let drains = drains.iter().filter(|spec| localities.iter().any(|locality| spec.scope.contains(locality)));
+        let drains = extension.drains.iter().filter(|it| localities.iter().any(|locality| it.scope.contains(locality)));
+        let endpoints = admin.endpoints_by_zone(&inputs, &cluster.name);
+        let zone = |locality: &Locality| {
+            let is_this = |zone: &Option<_>| topology.locality(&cluster.name, zone.as_ref()).as_ref() == Some(locality);
+            let counts = endpoints.iter().find(|(zone, _)| is_this(zone)).map(|(_, it)| *it).unwrap_or_default();
+            let trouble = incidents.iter().find(|it| it.is_at(locality));
+            json!({
+                "name": locality.zone,
+                "ready": counts.ready,
+                "total": counts.total,
+                "trouble": trouble.map(|it| format!("{} reports: {}", it.cluster, it.message)),
+                "isDrained": extension.drains.iter().any(|it| it.scope.contains(locality)),
+            })
+        };
         json!({
             "name": cluster.name,
             "region": cluster.region,
             "zones": cluster.zones,
+            "zoneStates": Vec::from_iter(localities.iter().map(zone)),
             "own": cluster.own,
             "state": words::state(cluster, &extension),
             "heardMs": cluster.heard_ms,
             "ready": cluster.ready,
             "total": cluster.total,
-            "drains": Vec::from_iter(drains.map(|spec| spec.scope.to_string())),
+            "drains": Vec::from_iter(drains.map(|it| it.scope.to_string())),
         })
     });
     let mut kinds = extension.problems.iter().map(|it| &it.kind).chain(extension.incidents.iter().map(|it| &it.kind));

@@ -7,6 +7,7 @@ use portolan_xds::lrs::store::LoadSnapshot;
 use serde_json::{Value, json};
 
 use crate::admin::Admin;
+use crate::admin::model::{Extended, Status};
 use crate::traffic::flows::{Flow, Flows};
 
 /// The maximum number of services planned for one matrix.
@@ -14,14 +15,16 @@ const MAX_SERVICES: usize = 250;
 
 /// The flows that the clients of all clusters reported, and the clusters whose calls are missing in whole or in part.
 pub(super) fn of_federation(admin: &Admin) -> Value {
-    let clusters = admin.summary().base.clusters;
+    let Extended { base: Status { clusters, .. }, extension } = admin.summary();
     let fresh = clusters.iter().filter(|it| !it.own && it.state == Liveness::Fresh).map(|it| it.name.clone());
-    let (flows, complete) = super::recorder::meter(admin).federation(&Vec::from_iter(fresh));
+    let (flows, mut complete) = super::recorder::meter(admin).federation(&Vec::from_iter(fresh));
+    // Only an incident shows the calls that find no endpoint.
+    extension.without_incidents().for_each(|name| _ = complete.remove(name));
     let unmeasured = clusters.iter().map(|it| &it.name).filter(|name| !complete.contains(*name));
     json!({"flows": flows.json(), "unmeasured": Vec::from_iter(unmeasured)})
 }
 
-/// The flows that this replica's clients reported, by client locality.
+/// The flows that this cluster's clients reported, by client locality.
 pub(super) fn measured(snapshot: &LoadSnapshot) -> Value {
     let mut flows = Flows::default();
     for (key, load) in &snapshot.loads {

@@ -1,9 +1,12 @@
 //! The metrics of calls. Labels start with `destination_`, because Prometheus gives its targets `service` and `namespace`.
 
+use std::collections::BTreeMap;
+
 use portolan_topology::names::ServiceId;
 use portolan_xds::lrs::traffic::{Counts, RESULTS, TIERS};
 
 use super::{Labels, Metric, Values};
+use crate::feedback::held::Failing;
 
 /// Stands for the destinations beyond the limit. It is not a valid name.
 const OTHER: &str = "_other";
@@ -48,6 +51,16 @@ pub(super) fn of_calls(Counts { totals, destinations }: Counts) -> [Metric; 3] {
             values: Values::Gauge(open),
         },
     ]
+}
+
+pub(super) fn of_failing(failing: &Failing) -> Metric {
+    let mut sums: BTreeMap<&ServiceId, f64> = BTreeMap::new();
+    failing.iter().for_each(|((service, _), rate)| *sums.entry(service).or_default() += rate);
+    Metric {
+        name: "portolan_unserved_demand",
+        help: "Estimated calls per second of this cluster's clients that find no endpoint; no counter includes them",
+        values: Values::Gauge(sums.into_iter().map(|(service, rate)| (service_labels(Some(service)), rate)).collect()),
+    }
 }
 
 pub(super) fn of_failover(demand: &[(ServiceId, f64)]) -> Metric {

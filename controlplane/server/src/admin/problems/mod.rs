@@ -11,9 +11,10 @@ use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
 use portolan_core::catalog::model::Inputs;
+use portolan_core::incidents;
 use portolan_core::networks::{OUTBOUND_PORTS, Obstacle, behind_gateways};
 use portolan_core::overrides::LocalOverride;
-use portolan_federation::clock;
+use portolan_federation::clock::Fault;
 use tokio::time::Instant;
 
 use super::Admin;
@@ -28,11 +29,12 @@ pub(super) struct Kind {
 }
 
 pub(super) const NO_ENDPOINTS: Kind = Kind { name: "no_endpoints", severity: Severity::Error };
-pub(super) const ERRORS_RISING: Kind = Kind { name: "errors_rising", severity: Severity::Error };
+pub(super) const ERRORS_RISING: Kind = Kind { name: incidents::ERRORS_RISING, severity: Severity::Error };
 pub(super) const CERTIFICATE_REJECTED: Kind = Kind { name: "certificate_rejected", severity: Severity::Error };
 const CERTIFICATE_UNTRUSTED: Kind = Kind { name: "certificate_untrusted", severity: Severity::Error };
 const CA_EXPIRING: Kind = Kind { name: "ca_expiring", severity: Severity::Warning };
 const DUPLICATE_CLUSTER: Kind = Kind { name: "duplicate_cluster", severity: Severity::Error };
+const CLOCK_WRONG: Kind = Kind { name: "clock_wrong", severity: Severity::Error };
 const UNKNOWN_NAME: Kind = Kind { name: "unknown_name", severity: Severity::Error };
 const BUDGET_EXCEEDED: Kind = Kind { name: "budget_exceeded", severity: Severity::Error };
 const NETWORK_UNREACHABLE: Kind = Kind { name: "network_unreachable", severity: Severity::Error };
@@ -52,6 +54,7 @@ pub(super) const KINDS: &[Kind] = &[
     POLICY_DIVERGED,
     POLICY_DATA_LOST,
     NETWORK_UNREACHABLE,
+    CLOCK_WRONG,
 ];
 
 /// Time enough to replace a CA, and less than the 30 days that cert-manager's default certificate has left at its renewal.
@@ -68,16 +71,31 @@ impl Kind {
 
 impl Admin {
     pub(super) fn problems(&self, inputs: &Inputs, overrides: &[LocalOverride]) -> Vec<Problem> {
-        let now = clock::now();
         let mut problems = self.outages.problems();
         problems.extend(policy::find(&self.policy, inputs));
         problems.extend(unreachable_networks(inputs));
         problems.extend(self.duplicate_clusters());
-        problems.extend(self.certificate_problems(now));
+        problems.extend(self.wrong_clock());
+        problems.extend(self.certificate_problems(portolan_federation::clock::now()));
         problems.extend(self.exceeded_budgets());
-        problems.extend(unknown_names::find(inputs, overrides, now));
+        problems.extend(unknown_names::find(inputs, overrides, self.policy.now()));
         problems.sort_by_key(|problem| problem.severity);
         problems
+    }
+
+    pub(super) fn wrong_clock(&self) -> Option<Problem> {
+        let compared = |ahead: SignedDuration| {
+            let milliseconds = ahead.as_millis().unsigned_abs() as u64;
+            format!("{} {}", age(milliseconds + 500), if ahead.is_negative() { "behind" } else { "ahead of" })
+        };
+        let message = match self.federation.clock().fault()? {
+            Fault::Ahead(ahead) => format!("is {} the time that was agreed on, which drains follow", compared(ahead)),
+            Fault::Disputed(other, ahead) => {
+                format!("is {} that of {other}, and no majority decides", compared(-ahead))
+            }
+        };
+        let fix = "check the NTP client of its node; a wrong clock also makes certificates fail";
+        Some(CLOCK_WRONG.problem(format!("the clock of {} {message}", self.node), fix))
     }
 
     fn duplicate_clusters(&self) -> Vec<Problem> {

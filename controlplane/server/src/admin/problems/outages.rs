@@ -6,18 +6,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
+use portolan_core::catalog::LiveCatalog;
+use portolan_core::catalog::model::Inputs;
+use portolan_core::catalog::served::NameScope;
 use portolan_core::readiness::Readiness;
 use portolan_core::tasks;
 use portolan_federation::exchange::Exchange;
 use portolan_xds::resources::cache::ResourceCache;
 use portolan_xds::resources::cache::unserved::{Cause, Unserved};
+use portolan_xds::resources::name::ResourceName;
+use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{ERRORS_RISING, Kind, NO_ENDPOINTS};
 use crate::admin::model::Problem;
 use crate::feedback::errors::Rise;
+use crate::feedback::held::{Failing, Name, Stranded};
 use crate::feedback::{Feedback, Refused};
 
 /// A lack of endpoints is an outage once this many checks in a row, a second apart, have found it. Objects that arrive
@@ -44,55 +49,107 @@ const OUTAGES: [(Kind, &str, &str); 2] = [
 ];
 
 /// Messages, by a key that stays the same while the condition lasts.
-type Found = BTreeMap<String, String>;
+pub(crate) type Found = BTreeMap<String, String>;
 
 /// The running checks. Dropping this stops them.
 pub(crate) struct Outages {
-    /// In the order of [`OUTAGES`].
-    own: Arc<Mutex<[Found; 2]>>,
-    exchange: Exchange,
+    /// Those of the whole cluster, in the order of [`OUTAGES`].
+    found: watch::Receiver<[Found; 2]>,
     _task: AbortOnDropHandle<()>,
 }
 
 impl Outages {
-    pub(crate) fn start(cache: ResourceCache, feedback: &Feedback, readiness: Readiness, exchange: Exchange) -> Self {
-        let own = Arc::<Mutex<[Found; 2]>>::default();
-        let (slot, replicas) = (own.clone(), exchange.clone());
-        let (errors, refused) = (feedback.errors.clone(), feedback.refused.clone());
+    pub(crate) fn start(
+        catalog: Arc<LiveCatalog>,
+        cache: ResourceCache,
+        feedback: &Feedback,
+        readiness: Readiness,
+        exchange: Exchange,
+    ) -> Self {
+        let (slot, found) = watch::channel(Default::default());
+        let Feedback { errors, refused, stranded, failing, .. } = feedback.clone();
         let task = tasks::spawn("outages", async move {
             // A replica that is starting may not know of endpoints yet.
             readiness.wait().await;
             let mut checks = tokio::time::interval(Duration::from_secs(1));
             checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-            let mut unserved = Streaks::default();
+            let mut streaks = Streaks::default();
             loop {
                 checks.tick().await;
                 let rises: Found = errors.lock().step().into_iter().map(errors_rising).collect();
-                let refused = refused.borrow().iter().map(no_connections).collect::<Vec<_>>();
-                let found = [
-                    unserved.lasting(cache.unserved().into_iter().map(no_endpoints).chain(refused).collect()),
-                    rises.into_iter().take(MAX_LISTED).collect(),
-                ];
-                for ((_, topic, _), found) in OUTAGES.into_iter().zip(found.clone()) {
-                    replicas.share(topic, found.into_iter().map(|(key, text)| (key, Bytes::from(text))).collect());
+                let has_pods = |name: &Name| catalog.with_inputs(|inputs| has_pods(inputs, name));
+                let (refused, failing) = (refused.borrow().clone(), failing.borrow().clone());
+                let (names, lacking) = without_endpoints(cache.unserved(), &refused, &failing, has_pods);
+                stranded.send_replace(names);
+                let mut all = [streaks.lasting(lacking), rises.into_iter().take(MAX_LISTED).collect()];
+                let shared = exchange.shared().borrow().clone();
+                for ((_, topic, _), found) in OUTAGES.into_iter().zip(&mut all) {
+                    exchange.share(
+                        topic,
+                        found.iter().map(|(key, text)| (key.clone(), Bytes::from(text.clone()))).collect(),
+                    );
+                    for (key, text) in shared.topic(topic).flat_map(|(_, entries)| entries.iter()) {
+                        found.entry(key.clone()).or_insert_with(|| String::from_utf8_lossy(text).into_owned());
+                    }
                 }
-                *slot.lock() = found;
+                slot.send_if_modified(|before| std::mem::replace(before, all) != *before);
             }
         });
-        Self { own, exchange, _task: task }
+        Self { found, _task: task }
+    }
+
+    pub(crate) fn found(&self) -> watch::Receiver<[Found; 2]> {
+        self.found.clone()
     }
 
     pub(in crate::admin) fn problems(&self) -> Vec<Problem> {
-        let (own, shared) = (self.own.lock().clone(), self.exchange.shared().borrow().clone());
-        let mut problems = Vec::new();
-        for ((kind, topic, fix), mut found) in OUTAGES.into_iter().zip(own) {
-            for (key, text) in shared.topic(topic).flat_map(|(_, entries)| entries.iter()) {
-                found.entry(key.clone()).or_insert_with(|| String::from_utf8_lossy(text).into_owned());
-            }
-            problems.extend(most_severe(found).map(|(_, message)| kind.problem(message, fix)));
-        }
-        problems
+        let all = OUTAGES.into_iter().zip(self.found.borrow().clone());
+        all.flat_map(|((kind, _, fix), found)| most_severe(found).map(move |(_, it)| kind.problem(it, fix))).collect()
     }
+}
+
+/// The names whose calls find no endpoint, and the outages among them.
+fn without_endpoints(
+    unserved: Vec<Unserved>,
+    refused: &[Refused],
+    failing: &Failing,
+    has_pods: impl Fn(&Name) -> bool,
+) -> (Stranded, Found) {
+    let (mut stranded, mut found) = (Stranded::new(), Found::new());
+    let mut add = |name: Option<&Name>, (key, mut message): (String, String)| {
+        if let Some(((service, _), rate)) = name.and_then(|name| failing.get_key_value(name)) {
+            message.push_str(&format!("; an estimated {rate:.0} calls/s to {service} fail"));
+        }
+        found.insert(key, message);
+    };
+    let name_of = |name: &ResourceName| (name.service.clone(), name.scope);
+    for it in unserved {
+        let name = match &it.cause {
+            Cause::Idle => Some(name_of(&it.name)),
+            Cause::IdleBackend(backend) => Some(name_of(backend)),
+            Cause::Absent | Cause::InvalidBackend => None,
+        };
+        let pods = name.clone().map(|name| (has_pods(&name), name));
+        let is_unused = |(has_pods, name): &(bool, Name)| !has_pods && !it.is_dialed && !failing.contains_key(name);
+        if it.cause != Cause::Idle || !pods.as_ref().is_some_and(is_unused) {
+            add(name.as_ref(), no_endpoints(it));
+        }
+        stranded.extend(pods.map(|(has_pods, name)| (name, has_pods)));
+    }
+    for it in refused {
+        add(Some(&name_of(&it.name)), no_connections(it));
+        stranded.insert((name_of(&it.name), true));
+    }
+    (stranded, found)
+}
+
+/// Whether a cluster that the name covers lists any pod, usable or not.
+fn has_pods(inputs: &Inputs, (service, scope): &Name) -> bool {
+    let own = inputs.local.services.get(service).into_iter().flat_map(|it| it.counts_by_zone().into_values());
+    let others = inputs.remote.clusters.values().filter(|_| *scope == NameScope::Federation);
+    let others =
+        others.filter_map(|it| it.services.get(service)).flat_map(|it| it.zones.values().map(|it| it.endpoints));
+    own.chain(others).any(|counts| counts.total > 0)
 }
 
 /// How many checks in a row have found each condition.
@@ -120,7 +177,7 @@ fn most_severe(found: impl IntoIterator<Item = (String, String)>) -> impl Iterat
     found.into_iter().take(MAX_LISTED)
 }
 
-fn no_endpoints(Unserved { name, cluster, cause }: Unserved) -> (String, String) {
+fn no_endpoints(Unserved { name, cluster, cause, .. }: Unserved) -> (String, String) {
     let key = match &cause {
         Cause::IdleBackend(backend) => format!("{name} {cluster} {backend}"),
         _ => format!("{name} {cluster}"),
@@ -170,7 +227,12 @@ mod tests {
     #[test]
     fn missing_names_do_not_displace_an_outage() {
         let unserved = |name: &str, cause| {
-            no_endpoints(Unserved { name: name.parse().unwrap(), cluster: "a".parse().unwrap(), cause })
+            no_endpoints(Unserved {
+                name: name.parse().unwrap(),
+                cluster: "a".parse().unwrap(),
+                cause,
+                is_dialed: true,
+            })
         };
         let missing = (0..5000).map(|n| unserved(&format!("a{n}.shop"), Cause::Absent));
         let (found, mut streaks) =

@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use portolan_core::gateway::conditions::{Condition, Trouble};
+use portolan_federation::fleet::INCIDENTS;
 use portolan_federation::model::NodeShown;
+use portolan_topology::names::ClusterName;
 use portolan_topology::view::Liveness;
 
 use super::{age, not_fresh};
-use crate::admin::model::{Extension, Incident, PathShown, Problem, Severity, Status};
+use crate::admin::model::{CurrentDrain, Extension, Incident, PathShown, Problem, Severity, Status};
 use crate::admin::problems::{CERTIFICATE_REJECTED, ERRORS_RISING, NO_ENDPOINTS};
 
 /// A certificate needs attention if it expires within this many seconds.
@@ -76,9 +78,39 @@ pub(crate) fn all_notes(status: &Status, extension: &Extension, wide: bool) -> V
     let listed = extension.problems.iter().filter(|it| !is_outage(&it.kind));
     let listed = listed.map(|it| Note { is_advice: it.severity == Severity::Warning, ..Note::incident(problem(it)) });
     let elsewhere = extension.incidents.iter().filter(|it| !is_outage(&it.kind)).map(|it| Note::incident(incident(it)));
-    let problems =
-        listed.chain(path_notes(extension, wide)).chain(elsewhere).chain(overrides).chain(notes(status, extension));
+    let drains = extension.drains.iter().map(drain).chain(overloads(extension)).map(Note::incident);
+    let problems = listed.chain(path_notes(extension, wide)).chain(elsewhere).chain(drains).chain(overrides);
+    let problems = problems.chain(notes(status, extension)).chain(blind_spots(extension).map(Note::advice));
     problems.chain(service_notes(extension, wide).into_iter().map(Note::advice)).collect()
+}
+
+fn drain(CurrentDrain { scope, services, phase, percent, reason, .. }: &CurrentDrain) -> String {
+    let services = match &services[..] {
+        [] => String::new(),
+        [only] => format!(" for {only}"),
+        [first, rest @ ..] => format!(" for {first} and {} more", rest.len()),
+    };
+    let state = match phase.as_str() {
+        "Ramping" => format!("is being drained{services}, {percent}% so far"),
+        "Restoring" => format!("is being restored{services}, and is still {percent}% drained"),
+        _ => format!("has a drain of {percent}%{services}"),
+    };
+    format!("{scope} {state}: {}", reason.replace('\n', " "))
+}
+
+/// The clusters that get more calls than they can serve, one sentence each.
+pub fn overloads(extension: &Extension) -> impl Iterator<Item = String> {
+    let overloaded = extension.received.iter().filter(|(_, it)| it.percent > 100);
+    overloaded.map(|(cluster, it)| format!("{cluster}: {} receives {}% of its capacity", it.service, it.percent))
+}
+
+/// Names the clusters that run a version which gossips no incidents.
+pub fn blind_spots(extension: &Extension) -> Option<String> {
+    let names = Vec::from_iter(extension.without_incidents().map(ClusterName::as_str)).join(", ");
+    // An older server lists none of any cluster.
+    let is_known = extension.fleet.values().any(|it| it.features.contains(INCIDENTS));
+    (is_known && !names.is_empty())
+        .then(|| format!("incidents in {names} are unknown here, because 0.1.2 and earlier do not gossip them"))
 }
 
 fn problem(Problem { kind, severity, message, fix }: &Problem) -> String {

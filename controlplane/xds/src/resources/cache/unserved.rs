@@ -2,7 +2,7 @@
 //!
 //! Each change of a topic updates an index of suspects, so a search does not visit the healthy ones.
 
-use std::collections::HashSet;
+use std::collections::HashMap;
 
 use parking_lot::Mutex;
 use portolan_core::catalog::call::{Leg, Part};
@@ -23,6 +23,8 @@ pub struct Unserved {
     /// The cluster of the clients.
     pub cluster: ClusterName,
     pub cause: Cause,
+    /// Whether a client has subscribed since the name was last usable, which shows that it wants to call.
+    pub is_dialed: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,17 +39,21 @@ pub enum Cause {
     InvalidBackend,
 }
 
-/// The legs of the topics whose service or routes have a [`Cause`], whether or not it affects a subscriber.
+/// The legs of the topics whose service or routes have a [`Cause`], whether or not it affects a subscriber. Each has the number
+/// of the first watch since it was last usable.
 #[derive(Default)]
-pub(super) struct Suspects(Mutex<HashSet<Leg>>);
+pub(super) struct Suspects(Mutex<HashMap<Leg, u64>>);
 
 impl Suspects {
-    pub(super) fn update(&self, leg: &Leg, latest: &Latest) {
+    pub(super) fn update(&self, leg: &Leg, before: Option<&Latest>, latest: &Latest, next_watch: u64) {
         let routed = |static_clusters| of_routes(&leg.query, latest, static_clusters).is_empty();
         if of_service(&latest.served).is_none() && routed(false) && routed(true) {
             self.remove(leg);
         } else {
-            self.0.lock().insert(leg.clone());
+            let was_usable = before.is_some_and(|it| matches!(&it.served, Served::Present(it) if it.is_usable()));
+            let mut suspects = self.0.lock();
+            let first_watch = suspects.entry(leg.clone()).or_default();
+            *first_watch = if was_usable { next_watch } else { *first_watch };
         }
     }
 
@@ -62,7 +68,7 @@ impl ResourceCache {
     pub fn unserved(&self) -> Vec<Unserved> {
         let suspects = self.shared.suspects.0.lock().clone();
         let mut found = Vec::new();
-        for leg in suspects {
+        for (leg, first_watch) in suspects {
             let Some(topic) = self.shared.topics.lock().get(&leg).map(|topic| topic.0.clone()) else { continue };
             let state = topic.state.lock();
             let Some(source) = &state.source else { continue };
@@ -86,7 +92,10 @@ impl ResourceCache {
                     Kind::Eds if resource.watchers.any(|it| it.calls(&backend)) => Vec::from_iter(own),
                     Kind::Eds | Kind::Cds | Kind::Sds => continue,
                 };
-                let unserved = |cause| Unserved { name: name.clone(), cluster: query.client.cluster.clone(), cause };
+                let is_dialed =
+                    resource.watchers.any_from(first_watch, |it| it.is_client() && !it.never_unsubscribes());
+                let cluster = &query.client.cluster;
+                let unserved = |cause| Unserved { name: name.clone(), cluster: cluster.clone(), cause, is_dialed };
                 found.extend(causes.into_iter().map(unserved));
             }
         }

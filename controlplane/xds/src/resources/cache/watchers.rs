@@ -34,7 +34,13 @@ impl Watchers {
     }
 
     pub(super) fn any(&self, holds: impl Fn(&dyn Watcher) -> bool) -> bool {
-        self.all.iter().any(|listening| holds(&*listening.watcher))
+        self.any_from(0, holds)
+    }
+
+    /// Like [`Watchers::any`], among those with at least this number.
+    pub(super) fn any_from(&self, number: u64, holds: impl Fn(&dyn Watcher) -> bool) -> bool {
+        let first = self.all.partition_point(|listening| listening.number < number);
+        self.all[first..].iter().any(|listening| holds(&*listening.watcher))
     }
 
     /// Adds a watcher that has the current revision. `number` must exceed those of the others.

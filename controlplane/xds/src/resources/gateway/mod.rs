@@ -43,6 +43,8 @@ pub struct GatewayResources {
     pub(crate) cluster_tls: BTreeMap<Arc<str>, Bytes>,
     /// The backends that its routes give a weight.
     pub(crate) weighted: BTreeSet<Backend>,
+    /// Whether it is a forward proxy, which subscribes to a cluster at the first request.
+    pub(crate) is_proxy: bool,
     carried: Arc<Carried>,
 }
 

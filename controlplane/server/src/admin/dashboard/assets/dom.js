@@ -137,6 +137,6 @@ export const scroller = (label, content) => h('div', { class: 'scroller', role: 
 export function table(label, items, columns, key) {
   const head = columns.map(([title, , style]) => h('th', { scope: 'col', class: style }, title));
   const rows = items.map((item) =>
-    h('tr', { 'data-key': key?.(item) }, columns.map(([, cell, style]) => h('td', { class: style }, cell(item)))));
+    h('tr', { 'data-key': key?.(item) }, columns.map(([title, cell, style]) => h('td', { class: style, 'data-title': title }, cell(item)))));
   return scroller(label, h('table', {}, h('thead', {}, h('tr', {}, head)), h('tbody', {}, rows)));
 }

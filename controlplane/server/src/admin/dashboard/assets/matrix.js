@@ -79,7 +79,7 @@ export function matrix(overview, sections, grouping) {
     h('tr', {},
       h('th', { rowspan, class: 'from' }, 'From ↓  To →'),
       byRegion ? names : all.map(([region, { length }]) => h('th', { scope: 'colgroup', colspan: length, class: 'group' }, region)),
-      totals.map((title) => h('th', { scope: 'col', rowspan, class: 'number' }, title))),
+      totals.map((title) => h('th', { scope: 'col', rowspan, class: 'number', 'data-total': title }, title))),
     !byRegion && h('tr', {}, names));
 
   const bodies = sections.map(({ kind, about, flows }) => {
@@ -95,7 +95,7 @@ export function matrix(overview, sections, grouping) {
         columns.map(({ name }) => cell(name, cells.get(name) ?? [], total)),
         h('td', { class: 'number' }, rate(total)),
         h('td', { class: 'number', 'data-to': 'cross-zone' }, percent(crossZoneShare(own))),
-        hasErrors && h('td', { class: errors > 0 ? 'number failing' : 'number', 'data-to': 'errors' }, kind === 'measured' ? percent(errors) : NONE));
+        hasErrors && h('td', { class: errors > 0 ? 'number failing' : 'number', 'data-to': 'errors', 'data-total': 'Errors' }, kind === 'measured' ? percent(errors) : NONE));
     });
     const title = h('span', { class: 'title' }, h('b', {}, kind === 'measured' ? 'Measured' : 'Planned'), muted(about));
     return h('tbody', { class: kind },

@@ -9,7 +9,7 @@ import { MANY, crossZoneShare, errorRatio, groupings, matrix, regions } from './
 
 /** @import { Tone } from './dom.js' */
 /** @import { Flow } from './matrix.js' */
-/** @import { Cluster, Overview, Page } from './page.js' */
+/** @import { Cluster, Overview, Page, Zone } from './page.js' */
 
 /** @typedef {{flows: Flow[], omittedServices: number, omittedDemand: number}} Planned */
 /** @typedef {{flows: Flow[], unmeasured: string[]}} Measured */
@@ -93,7 +93,7 @@ const isKnown = ({ state, heardMs }) => state === 'fresh' || heardMs !== null;
 
 /** @param {Cluster} it */
 function cluster(it) {
-  const { name, own, state, heardMs, total, drains, zones } = it;
+  const { name, own, state, heardMs, total, drains, zoneStates } = it;
   const ready = readyEndpoints(it);
   const isFresh = state === 'fresh';
   /** @type {Tone} */
@@ -101,11 +101,23 @@ function cluster(it) {
   const silence = heardMs === null ? 'never heard' : `${state === 'lagging' ? 'as of' : 'heard'} ${age(heardMs)} ago`;
   return h('li', { class: 'cluster', 'data-key': name },
     h('div', { class: 'line' },
-      h('b', { title: zones.join(', ') }, name), own && muted('here'),
+      h('b', {}, name), own && muted('here'),
       drains.length > 0 && h('a', { href: '#/drains', title: drains.join(', ') }, 'drain'),
       badge(tone, state)),
     bar(total > 0 ? ready / total : 0, !isFresh ? 'plain' : ready === total ? 'good' : 'warn'),
     h('div', { class: 'line' },
       h('span', { class: ready === 0 && total > 0 ? 'failing' : 'muted' }, isKnown(it) && `${count(ready)}/${count(total)} ready`),
-      muted(!isFresh && silence)));
+      muted(!isFresh && silence)),
+    h('div', { class: 'zones' }, zoneStates.map((it) => zone(it, isFresh))));
+}
+
+/**
+ * @param {Zone} it
+ * @param {boolean} isFresh Otherwise its counts may be out of date.
+ */
+function zone({ name, ready, total, trouble, isDrained }, isFresh) {
+  const isDown = isFresh && total > 0 && ready === 0;
+  const state = isDown ? 'none ready' : trouble ? 'unhealthy' : isDrained ? 'drain' : '';
+  const tone = isDown || trouble ? 'bad' : isDrained ? 'warn' : 'plain';
+  return h('span', { class: `badge ${tone}`, title: trouble ?? `${count(ready)}/${count(total)} ready` }, name, state && `: ${state}`);
 }

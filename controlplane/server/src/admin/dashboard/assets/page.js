@@ -7,11 +7,14 @@ import { age, count } from './format.js';
 /** @import { Child } from './dom.js' */
 /** @import { Incident } from './incidents.js' */
 
+/** @typedef {{name: string, ready: number, total: number, trouble: string | null, isDrained: boolean}} Zone */
+
 /**
  * @typedef {object} Cluster
  * @property {string} name
  * @property {string | null} region
  * @property {string[]} zones
+ * @property {Zone[]} zoneStates
  * @property {boolean} own
  * @property {string} state
  * @property {number | null} heardMs

@@ -89,10 +89,14 @@ export function services(page) {
   ], (it) => it.service));
 }
 
+/** @param {string[]} missing */
+const measuredAbout = (missing) => "What this cluster's clients reported in the last 10 s, including routed calls."
+  + (missing.length > 0 ? ` Reports to ${missing.join(', ')} are missing.` : '');
+
 /** @param {Page} page */
 export function service(page) {
   const name = page.get('name');
-  /** @type {Feed<{port: number, demand: number | null, rows: Destination[], rules: Rule[], notes: string[], flows: Flow[], measured: Flow[], graphs: Graphs}>} */
+  /** @type {Feed<{port: number, demand: number | null, rows: Destination[], rules: Rule[], notes: string[], flows: Flow[], measured: Flow[], missingReplicas: string[], troubles: string[], graphs: Graphs}>} */
   const feed = new Feed(page.signal, 2000);
   const load = () => {
     const [zone, cluster] = from.select.value.split('/');
@@ -110,11 +114,14 @@ export function service(page) {
       feed.data.rules.length === 0 && ` Demand from this zone: ${feed.data.demand === null ? 'not reported' : rate(feed.data.demand)}.`)),
   ];
   const traffic = () => feed.data && matrix(page.overview, [
-    { kind: 'measured', about: "What this replica's clients reported in the last 10 s, including routed calls.", flows: feed.data.measured },
+    { kind: 'measured', about: measuredAbout(feed.data.missingReplicas), flows: feed.data.measured },
     { kind: 'planned', about: "Where the planner sends each cluster's demand, once ramps have ended.", flows: feed.data.flows },
   ], grouping.select.value);
   return [
     h('p', { class: 'crumbs' }, h('a', { href: '#/services' }, 'Services'), muted(' / '), h('b', {}, name)),
+    page.panel('Needs attention', [feed], () => feed.data && (feed.data.troubles.length > 0
+      ? h('div', { class: 'incidents' }, notes(feed.data.troubles))
+      : h('p', { class: 'foot muted' }, 'No path is known to be unhealthy.'))),
     page.panel('Last 30 minutes', [feed, events], () => feed.data && graphs(feed.data.graphs, events.data?.events ?? []),
       muted(`Measured by the clients in ${page.overview.cluster}. Dashed lines are events.`)),
     page.panel('Explain', [feed], plan, from.element),

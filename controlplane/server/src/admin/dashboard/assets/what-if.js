@@ -11,7 +11,7 @@ import { serviceLink } from './page.js';
 
 /** @typedef {{outcome: string, demand: number, unserved: number, utilization: number | null}} Summary */
 /** @typedef {{requestsPerSecond: number, share: number, utilization: number | null, ready: number}} Figures */
-/** @typedef {{service: string, port: number, before: Summary, after: Summary, capacitySource: string | null, podsNeeded: number | null}} Service */
+/** @typedef {{service: string, port: number, before: Summary, after: Summary, capacitySource: string | null, podsNeeded: number | null, doubts?: string[]}} Service */
 /** @typedef {{name: string, localities: {locality: Locality, before: Figures, after: Figures}[], services: Service[]}} Case */
 
 const SERVICES_SHOWN = 50;
@@ -28,9 +28,16 @@ const OUTCOMES = {
 /** @param {Service} service */
 const isUnknown = ({ after, capacitySource }) => after.outcome === 'ok' && capacitySource === null;
 
+/**
+ * The doubts other than unknown capacity, which has its own column.
+ * @param {Service} service
+ */
+const troubles = ({ doubts = [] }) => doubts.filter((it) => it !== 'its capacity is unknown');
+
 /** @param {Service} [service] */
 function outcome(service) {
   if (!service) return NONE;
+  if (service.after.outcome === 'ok' && troubles(service).length > 0) return badge('warn', 'in doubt');
   // Without a capacity, nothing shows that the remaining endpoints are enough.
   return isUnknown(service) ? badge('plain', 'has endpoints') : badge(...(OUTCOMES[service.after.outcome] ?? ['warn', service.after.outcome]));
 }
@@ -59,6 +66,7 @@ function details({ localities, services }) {
       stat('Above target', count(hot), of, hot > 0 ? 'warn' : 'plain'),
       stat('Capacity unknown', count(unknown), 'overload cannot be predicted', unknown > 0 ? 'warn' : 'plain'),
       stat('More pods needed', count(sum(services, (it) => it.podsNeeded ?? 0)), 'where capacity is known')),
+    notes([...new Set(services.flatMap(troubles))].slice(0, SERVICES_SHOWN)),
     table('Predicted services', services.slice(0, SERVICES_SHOWN), [
       ['Service', (it) => [serviceLink(it.service), muted(`:${it.port}`)]],
       ['Outcome', outcome],
@@ -91,7 +99,7 @@ function comparison(page, cases) {
   };
   return table('Cases', cases, [
     ['Case', link],
-    ['Worst outcome', (it) => outcome(it.services.find((service) => service.after.outcome !== 'ok' || isUnknown(service)) ?? it.services[0])],
+    ['Worst outcome', (it) => outcome(it.services.find((service) => service.after.outcome !== 'ok' || isUnknown(service) || troubles(service).length > 0) ?? it.services[0])],
     ['Without endpoints', (it) => count(having(it.services, 'noEndpoints')), 'number'],
     ['Over capacity', (it) => count(having(it.services, 'overCapacity')), 'number'],
     ['Above target', (it) => count(having(it.services, 'aboveTarget')), 'number'],

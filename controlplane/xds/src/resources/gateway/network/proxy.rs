@@ -64,6 +64,7 @@ pub(super) fn add(resources: &mut GatewayResources, at: SocketAddr, proxied: Opt
         ..http::listener(&name, "proxy", at, chains.into())
     };
     resources.add(Kind::Lds, &name, &listener);
+    resources.is_proxy = true;
     resources.weighted.extend(proxied.into_iter().flatten().filter_map(|it| it.called.clone()));
 }
 

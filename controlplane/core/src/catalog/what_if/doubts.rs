@@ -1,0 +1,28 @@
+//! Why a service may do worse than predicted: what is wrong with, or unknown about, the localities that would get more calls. Pure.
+
+use std::collections::BTreeSet;
+
+use portolan_topology::view::Liveness;
+
+use super::model::{Row, ServicePrediction, UNKNOWN_CAPACITY};
+use crate::catalog::model::Inputs;
+use crate::incidents::Incident;
+
+/// A smaller gain of share is a rounding error.
+const ROUNDING: f64 = 1e-3;
+
+pub(super) fn of(prediction: &ServicePrediction, inputs: &Inputs, incidents: &[Incident]) -> Vec<String> {
+    let least = ROUNDING * prediction.after.demand;
+    let gains = |row: &&Row| row.after.requests_per_second > row.before.requests_per_second + least;
+    let gaining = Vec::from_iter(prediction.localities.iter().filter(gains));
+    let troubles =
+        incidents.iter().filter(|it| gaining.iter().any(|row| it.affects(&prediction.service, &row.locality)));
+    let clusters = BTreeSet::from_iter(gaining.iter().map(|row| &row.locality.cluster)).into_iter();
+    let silent = clusters.filter(|it| inputs.remote.clusters.get(*it).is_some_and(|it| it.liveness != Liveness::Fresh));
+    let unknown = gaining.iter().any(|row| row.after.utilization.is_none()).then(|| UNKNOWN_CAPACITY.to_owned());
+    troubles
+        .map(|it| format!("{} reports: {}", it.cluster, it.message))
+        .chain(silent.map(|cluster| format!("{cluster} is not fresh, so its endpoints may be gone")))
+        .chain(unknown)
+        .collect()
+}
