@@ -3,11 +3,10 @@
 use bytes::Bytes;
 use jiff::Timestamp;
 use portolan_federation::exchange::{Entries, Exchange};
+use portolan_federation::remote_state::Remote;
 use portolan_topology::names::{ClusterName, Locality, ServiceId};
 use portolan_topology::view::Liveness;
 use serde::{Deserialize, Serialize};
-
-use crate::catalog::model::Inputs;
 
 /// The topic in the exchange. Its keys are positions in the list, so that one change resends one incident.
 const TOPIC: &str = "incidents";
@@ -30,7 +29,7 @@ pub struct Incident {
     pub kind: String,
     /// What is wrong.
     pub message: String,
-    /// When that cluster first listed it, by its own clock.
+    /// When that cluster first listed it.
     pub since: Timestamp,
     /// The service, if it concerns exactly one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -70,9 +69,9 @@ pub fn gossip(exchange: &Exchange, incidents: &[Incident]) {
 }
 
 /// The incidents of the other clusters. Those of a silent one are left out, because they may have ended.
-pub fn elsewhere(exchange: &Exchange, inputs: &Inputs) -> Vec<Incident> {
+pub fn elsewhere(exchange: &Exchange, remote: &Remote) -> Vec<Incident> {
     let records = exchange.records().borrow().clone();
-    let is_heard = |name| inputs.remote.clusters.get(name).is_some_and(|it| it.liveness == Liveness::Fresh);
+    let is_heard = |name| remote.clusters.get(name).is_some_and(|it| it.liveness == Liveness::Fresh);
     records.topic(TOPIC).filter(|(name, _)| is_heard(*name)).flat_map(|(name, entries)| read(name, entries)).collect()
 }
 
@@ -87,8 +86,8 @@ fn read(cluster: &ClusterName, entries: &Entries) -> impl Iterator<Item = Incide
 }
 
 /// For each other cluster whose endpoints are not known to be current, why a prediction about it may be wrong.
-pub fn doubts(exchange: &Exchange, inputs: &Inputs) -> impl Iterator<Item = (ClusterName, String)> + use<> {
-    elsewhere(exchange, inputs).into_iter().filter(|it| it.kind == SOURCE_STALE).map(|Incident { cluster, .. }| {
+pub fn doubts(exchange: &Exchange, remote: &Remote) -> impl Iterator<Item = (ClusterName, String)> + use<> {
+    elsewhere(exchange, remote).into_iter().filter(|it| it.kind == SOURCE_STALE).map(|Incident { cluster, .. }| {
         let doubt = format!("{cluster} cannot read its source, so its last known endpoints count, and may be gone");
         (cluster, doubt)
     })

@@ -204,8 +204,8 @@ fn check_outages(callers: &[&(Caller<'_>, &Rc<Shown>)], answered: &BTreeSet<Prob
         if call.name == Name::Pod || callers.iter().any(|(other, _)| is_alike(other) && other.success() > 0.0) {
             continue;
         }
-        // Only probes show calls that find no connection. They may be suspended, and count only after an answer.
-        let is_blind = |(probed, _)| caller.rules.is_suspended(call.cluster) || !answered.contains(&probed);
+        // Only probes show calls that find no connection. Silence counts only after an answer.
+        let is_blind = |(probed, _)| !answered.contains(&probed);
         if caller.flows().is_empty() && caller.probes().any(is_blind) {
             continue;
         }

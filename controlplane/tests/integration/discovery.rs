@@ -78,6 +78,26 @@ async fn a_namespace_that_opts_out_is_served_only_in_its_own_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn removed_pods_get_calls_only_while_their_clusters_source_lists_nothing() {
+    let mut site = Site::new().await;
+    write(&site, "west-a", &[service("a", ""), slice("w1", &["127.0.0.3"])]);
+    let (east, _west) = (site.start("east-a").await, site.start("west-a").await);
+    let mut far = AdsClient::connect(&east, "e1", "a.shop").await;
+    until(&mut far, &["127.0.0.3"]).await;
+    write(&site, "west-a", &[namespace("true")]);
+    let is_removed = async || {
+        let response = call(&east, "GET", "/api/v1/endpoints/a.shop", "").await;
+        response.body().contains("draining")
+    };
+    wait::until(LIMIT, "the removal arrives", is_removed).await;
+    let mut far = AdsClient::connect(&east, "e1", "a.shop").await;
+    assert_eq!(healthy(&far.next().await), ["127.0.0.3"]);
+    let other = slice("w1", &["127.0.0.4"]).replace("service-name: a", "service-name: other");
+    write(&site, "west-a", &[service("other", ""), other]);
+    until(&mut far, &[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dual_stack_pod_is_served_once_in_a_family_of_the_clients_cluster() {
     let (mut site, disk) = (Site::new().await, MemoryDisk::default());
     let pods = |site: &Site, four| {

@@ -6,6 +6,7 @@ use tokio::time::Instant;
 
 use super::Coordinator;
 use super::state::Merged;
+use crate::exchange::EMPTY_SOURCE;
 use crate::gossip::node::Change;
 use crate::gossip::state::Incoming;
 use crate::model::Part;
@@ -78,6 +79,8 @@ impl Coordinator {
         }
         if self.merger.update_records() {
             self.shared.replicas.exchange.set_records(self.merger.records());
+            let empty = self.merger.records().topic(EMPTY_SOURCE).filter(|(_, it)| !it.is_empty());
+            self.lists.set_empty(empty.map(|(cluster, _)| cluster.clone()).collect());
         }
         self.send_pending();
         let detector = &self.detector;

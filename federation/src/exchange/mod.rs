@@ -30,6 +30,8 @@ pub const MAX_MESSAGE: usize = 4 << 20;
 pub const MAX_RECORD: usize = 8000;
 /// The longest key of a record, in bytes.
 pub const MAX_RECORD_KEY: usize = 512;
+/// The topic and key of the record that a cluster gossips while its source lists no endpoint at all.
+pub(crate) const EMPTY_SOURCE: &str = "empty-source";
 
 /// The topic of measured traffic. Like demand, it changes all the time, so it is written to disk less often.
 #[doc(hidden)]
@@ -146,6 +148,13 @@ impl Exchange {
     pub fn gossip(&self, topic: &'static str, entries: Entries) {
         assert!(!topic.contains('/'), "the topic `{topic}` contains a slash");
         self.0.own_records.edit(|topics| topics.edit(topic, topics.edits(topic, entries)));
+    }
+
+    /// Tells the other clusters whether the source lists no endpoint at all, exported or not. Call it before publishing the services.
+    #[doc(hidden)]
+    pub fn set_source_empty(&self, is_empty: bool) {
+        let record = is_empty.then(|| (EMPTY_SOURCE.to_owned(), Bytes::from_static(b"true")));
+        self.gossip(EMPTY_SOURCE, record.into_iter().collect());
     }
 
     /// Like [`Exchange::share_edits`], for records.

@@ -43,6 +43,8 @@ pub(crate) struct Lists {
     subscriptions: Subscriptions,
     /// Whether this replica subscribes to the other clusters. Only the publisher does.
     subscribing: bool,
+    /// The clusters whose source lists no endpoint at all.
+    empty: BTreeSet<ClusterName>,
     unsaved: BTreeSet<ListKey>,
     /// The lists that have changed since the last snapshot.
     changed: BTreeSet<ListKey>,
@@ -76,6 +78,7 @@ impl Lists {
             regions: BTreeMap::new(),
             subscriptions,
             subscribing: false,
+            empty: BTreeSet::new(),
             unsaved: BTreeSet::new(),
             changed: BTreeSet::new(),
             due: None,
@@ -258,6 +261,14 @@ impl Lists {
         self.review(cluster, ports.into_iter().collect(), gossip, now);
     }
 
+    /// Sets the clusters whose source lists no endpoint at all.
+    pub(crate) fn set_empty(&mut self, clusters: BTreeSet<ClusterName>) {
+        for cluster in clusters.symmetric_difference(&self.empty) {
+            self.changed.extend(self.held.keys().filter(|(of, _)| of == cluster).cloned());
+        }
+        self.empty = clusters;
+    }
+
     /// Expires last-resort endpoints and long-unwanted lists. Returns whether any list was dropped.
     pub(crate) fn tick(&mut self, clusters: &GossipStates, now: Instant) -> bool {
         if self.due.is_none_or(|due| now < due) {
@@ -296,7 +307,7 @@ impl Lists {
     /// Updates `snapshot`, which the rest of the control plane sees, and returns the lists that differ.
     pub(crate) fn update_snapshot(&mut self, snapshot: &mut BTreeMap<ListKey, Arc<RemoteList>>) -> Vec<ListKey> {
         let differs = |key: &ListKey| {
-            let list = self.held.get(key).map(|entry| entry.list.snapshot());
+            let list = self.held.get(key).map(|entry| entry.list.snapshot(self.empty.contains(&key.0)));
             let differs = snapshot.get(key) != list.as_ref();
             if differs {
                 put(snapshot, key.clone(), list);

@@ -1,8 +1,7 @@
 //! The emptiness guard: decides how a newer version of an endpoint list replaces the held one. Pure.
 //!
 //! A list is trusted, whatever its size, if its publisher's source was synced and its stamp matches the gossiped state.
-//! Any other may add endpoints but not remove them. Endpoints removed in bulk stay briefly as a last resort. Those
-//! that were ready count as terminating, so they get calls only while nothing else is ready.
+//! Any other may add endpoints but not remove them. Endpoints removed in bulk stay briefly as a last resort.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -173,8 +172,9 @@ impl HeldList {
         matches!(&self.received, Received::List(received) if *received == self.list)
     }
 
-    /// What the rest of the control plane sees.
-    pub(crate) fn snapshot(&self) -> Arc<RemoteList> {
+    /// What the rest of the control plane sees. The last resort is not ready, unless its cluster's source `is_empty`, which no
+    /// ordinary change causes. Those that were ready then count as terminating, so they get calls while nothing else is ready.
+    pub(crate) fn snapshot(&self, is_empty: bool) -> Arc<RemoteList> {
         if self.leaving.is_empty() {
             return self.list.shared.clone();
         }
@@ -182,7 +182,7 @@ impl HeldList {
         for (zone, endpoint) in self.leaving.keys() {
             let zone = endpoints.entry(zone.clone()).or_default();
             let at = zone.partition_point(|other| other.address < endpoint.address);
-            let health = if endpoint.health == Health::Ready { Health::Draining } else { Health::NotReady };
+            let health = if is_empty && endpoint.health == Health::Ready { Health::Draining } else { Health::NotReady };
             zone.insert(at, Endpoint { health, ..endpoint.clone() });
         }
         let last_resort = self.leaving.keys().map(|(zone, endpoint)| (zone.clone(), endpoint.address)).collect();
@@ -255,7 +255,7 @@ mod tests {
 
     /// Hosts that take traffic, and those that are a last resort.
     fn hosts(held: &HeldList) -> (Vec<u8>, Vec<u8>) {
-        let all: Vec<_> = held.snapshot().endpoints.values().flatten().cloned().collect();
+        let all: Vec<_> = held.snapshot(false).endpoints.values().flatten().cloned().collect();
         let of = |health| {
             let them = all.iter().filter(move |endpoint| endpoint.health == health);
             them.map(|endpoint| match endpoint.address.ip() {
@@ -264,7 +264,7 @@ mod tests {
             })
             .collect()
         };
-        (of(Health::Ready), of(Health::Draining))
+        (of(Health::Ready), of(Health::NotReady))
     }
 
     fn with(hosts: &[u8], now: Instant) -> HeldList {
@@ -335,9 +335,9 @@ mod tests {
         assert!(held.evaluate(counts(9, 1), now));
         assert_eq!(hosts(&held), (vec![2], vec![1]));
         let gone = std::net::SocketAddr::from(([10, 0, 0, 1], 80));
-        assert_eq!(Vec::from_iter(held.snapshot().last_resort.clone()), [(None, gone)]);
+        assert_eq!(Vec::from_iter(held.snapshot(false).last_resort.clone()), [(None, gone)]);
         assert!(held.evaluate(counts(9, 1), now + LAST_RESORT));
-        assert!(held.snapshot().last_resort.is_empty());
+        assert!(held.snapshot(false).last_resort.is_empty());
     }
 
     #[tokio::test]

@@ -51,7 +51,7 @@ enum Command {
     Services(services::ListServices),
     /// List a service's endpoints, as far as this control plane has fetched them
     Endpoints(read::EndpointsOf),
-    /// Show the load on a service that this control plane's clients reported in the last 10 seconds
+    /// Show the load on a service that this cluster's clients reported in the last 10 seconds
     Loads(read::LoadsOf),
     /// Explain where a service's traffic goes and why, or explain a cluster's state
     Explain(read::Explain),
@@ -69,7 +69,7 @@ enum Command {
     Drain(drain::Drain),
     /// End the drains of a region, cluster or zone
     Undrain(drain::Undrain),
-    /// Turn path health or capacity estimation off in this cluster for a time, and discard what it learned
+    /// Stop path health or capacity estimation from moving this cluster's traffic for a time, and discard what it learned
     Suspend(overrides::Suspend),
     /// End a suspension of path health or capacity estimation
     Resume(overrides::Resume),

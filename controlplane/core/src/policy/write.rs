@@ -215,7 +215,7 @@ impl PolicyService {
                 Scope::Region(region) => inputs.topology.cluster(name).is_some_and(|it| it.region == *region),
                 scope => *scope == Scope::Cluster(name.clone()),
             };
-            let doubts = incidents::doubts(self.federation.exchange(), &inputs);
+            let doubts = incidents::doubts(self.federation.exchange(), &inputs.remote);
             warnings.extend(doubts.filter(|(cluster, _)| !is_left(cluster)).map(|(_, doubt)| doubt));
         }
         Ok(warnings)

@@ -67,7 +67,8 @@ fn is_avoided(PathShown { status, .. }: &PathShown) -> bool {
 impl Admin {
     /// The incidents of this cluster, without a limit, and those that the others gossip.
     pub(super) fn all_incidents(&self) -> Vec<Incident> {
-        let others = self.catalog.with_inputs(|inputs| incidents::elsewhere(self.federation.exchange(), inputs));
+        let others =
+            self.catalog.with_inputs(|inputs| incidents::elsewhere(self.federation.exchange(), &inputs.remote));
         [self.own_incidents(group_by_service), others].concat()
     }
 

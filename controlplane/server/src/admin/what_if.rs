@@ -106,7 +106,7 @@ impl Admin {
         }
         let context = Context { incidents: self.all_incidents(), ..self.what_if_context() };
         let mut prediction = self.catalog.what_if(&question, &context, || cancel.is_cancelled()).map_err(refusal)?;
-        let doubts = self.catalog.with_inputs(|inputs| incidents::doubts(self.federation.exchange(), inputs));
+        let doubts = self.catalog.with_inputs(|inputs| incidents::doubts(self.federation.exchange(), &inputs.remote));
         prediction.assumptions.extend(notes.into_iter().chain(doubts.map(|(_, doubt)| format!("Cluster {doubt}."))));
         serde_json::to_vec(&prediction).map_err(Refusal::invalid)
     }

@@ -8,6 +8,7 @@ use portolan_core::catalog::exports::Exports;
 use portolan_core::tasks;
 use portolan_core::tasks::changed;
 use portolan_federation::addressing::with_dns_label_zones;
+use portolan_federation::exchange::Exchange;
 use portolan_federation::model::{Local, PolicyStanding};
 use portolan_federation::{policy, tracked};
 use portolan_kube::source::Changes;
@@ -71,13 +72,17 @@ pub(crate) fn start(of: Inputs) -> watch::Receiver<Arc<Local>> {
 }
 
 /// Publishes the exported subset of `services` in the form sent to other clusters, until all receivers are dropped.
-pub(crate) fn exported(mut services: Changes, mut exports: watch::Receiver<Arc<Exports>>) -> Changes {
+pub(crate) fn exported(
+    mut services: Changes,
+    mut exports: watch::Receiver<Arc<Exports>>,
+    exchange: Exchange,
+) -> Changes {
     let slot = tracked::Sender::<LocalServices, ServiceId>::default();
     let receiver = slot.subscribe();
     tasks::spawn("exported services", async move {
         let mut applied: Option<Arc<Exports>> = None;
         loop {
-            let (part, changed) = services.read(|local, changed| {
+            let (part, changed, is_empty) = services.read(|local, changed| {
                 // Read after the services, so that a namespace's opt-out is never older than its Services.
                 let current = exports.borrow_and_update().clone();
                 let same_exports =
@@ -89,8 +94,11 @@ pub(crate) fn exported(mut services: Changes, mut exports: watch::Receiver<Arc<E
                 };
                 let exported = selected.into_iter().filter(|(id, _)| current.contains(id));
                 let services = exported.map(|(id, service)| (id.clone(), with_dns_label_zones(service))).collect();
-                (LocalServices { synced: local.synced && current.synced, services }, changed)
+                let mut lists = local.services.values().flat_map(|it| it.endpoints.values()).flat_map(|it| it.values());
+                let is_empty = local.synced && lists.all(|it| it.is_empty());
+                (LocalServices { synced: local.synced && current.synced, services }, changed, is_empty)
             });
+            exchange.set_source_empty(is_empty);
             slot.edit(|published| published.catch_up(&part, &changed));
             drop(part);
             tokio::select! {

@@ -236,7 +236,11 @@ impl Pipeline {
         let (events, events_task) = events::start(events, shutdown.clone());
         let (nacked_slot, nacked) = watch::channel(0);
         tasks::spawn("NACK counter", local_state::count_nacked(xds.clients().clone(), nacked_slot)).detach();
-        federation.publish_services(local_state::exported(source.services.clone(), exports.clone()));
+        federation.publish_services(local_state::exported(
+            source.services.clone(),
+            exports.clone(),
+            federation.exchange().clone(),
+        ));
         federation.publish(local_state::start(local_state::Inputs {
             exports: exports.clone(),
             demand: feedback.demand.clone(),

@@ -110,7 +110,7 @@ async fn explain(State(dashboard): Shared, service: Path<String>, from: Query<ap
     let (loads, missing_replicas) = admin.questions.loads(&base.service).await;
     let own = admin.feedback.paths.borrow().clone();
     let own = own.iter().filter(|it| it.service == base.service).map(ToString::to_string);
-    let others = admin.catalog.with_inputs(|inputs| elsewhere(admin.federation.exchange(), inputs)).into_iter();
+    let others = admin.catalog.with_inputs(|inputs| elsewhere(admin.federation.exchange(), &inputs.remote)).into_iter();
     let others = others.filter(|it| it.service.as_ref().map_or(it.locality.is_some(), |it| *it == base.service));
     let troubles = Vec::from_iter(own.take(MAX_PATHS).chain(others.map(|it| incident(&it))));
     let is_routed = !extension.rules.is_empty();
