@@ -317,7 +317,7 @@ trusts() {
   local ip
   ip=$("$1" -n portolan get pod "$2" -o 'jsonpath={.status.podIP}')
   # In TLS 1.3, the refusal comes after the handshake.
-  sleep 1 | on west-api openssl s_client -connect "$ip:7444" -alpn h2 -cert "$3/client.pem" -key "$3/client-key.pem" >/dev/null
+  sleep 1 | on west-api openssl s_client -connect "$ip:7444" -alpn h2 -cert "$PWD/$3/client.pem" -key "$PWD/$3/client-key.pem" >/dev/null
 }
 distrusts() { ! trusts "$@"; }
 
