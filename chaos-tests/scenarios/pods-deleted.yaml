@@ -14,6 +14,9 @@ spec:
       latency: 50ms
       capacity: {callsPerSecond: 20}
       within: $home
+  policies:
+    - targetRefs: [{kind: Namespace, name: shop}]
+      pathHealth: Enforce
   clients:
     - {service: checkout.shop, within: $home, rate: 50, kinds: [rust, grpc-go]}
   steps:
