@@ -100,27 +100,13 @@ impl Play<'_> {
         .await
     }
 
-    /// Deletes the services in every cluster and re-creates them unchanged. The removal may be a mistake, so the last known
-    /// remote endpoints take the calls meanwhile.
+    /// Deletes the services in every cluster and re-creates them unchanged. They are not yet reported as missing,
+    /// because the last known remote endpoints remain a last resort for a minute.
     pub(super) async fn delete_the_services(&mut self) -> anyhow::Result<()> {
-        self.federation.offer(false)?;
-        // By then, the removals of the other clusters have arrived too.
-        tokio::time::sleep(FOLLOWS_WITHIN).await;
-        let away =
-            self.until_clients(|now| now.failures() == 0 && now.answers() > 0 && now.percent_from(HOME) == 0.0).await?;
-        self.federation.offer(true)?;
-        let back = self.until_clients(|now| now.failures() == 0 && now.percent_from(OWN_ZONE) >= 95.0).await?;
-        for (index, player) in self.players.iter_mut().enumerate().filter(|(_, player)| !player.subject.is_server()) {
-            let detail = match (away[index], back[index]) {
-                (Some(_), Some(back)) => format!("calls the last known endpoints, back after {}", seconds(back)),
-                (None, _) => "calls did not reach the last known endpoints".to_owned(),
-                (_, None) => format!("calls did not fail back: {}", player.tally.recent(NOW).errors()),
-            };
-            let passed = in_time(away[index]) && back[index].is_some();
-            player.found("recovers when a deleted service is recreated unchanged", passed, detail);
-        }
-        self.print_new_checks();
-        Ok(())
+        self.stop_and_go_on("recovers when a deleted service is recreated unchanged", |federation, gone| {
+            federation.offer(!gone)
+        })
+        .await
     }
 
     /// Every client calls a service that does not exist. The gRPC libraries must be notified, or they wait for 15 s.
