@@ -3,7 +3,9 @@
 import contextlib
 import json
 import os
+import queue
 import random
+import re
 import shutil
 import subprocess
 import tempfile
@@ -14,20 +16,14 @@ from collections import Counter
 from pathlib import Path
 
 import grpc
-from pods import Pod
+from pods import OPTIONS, Pod
 
 PORTOLAN = os.environ["PORTOLAN"]
-# grpcio reads its bootstrap once, so all tests use the same addresses.
 BLOCK = f"127.{random.randrange(16, 240)}.{random.randrange(250)}"
 PLANES = {"east": f"{BLOCK}.1", "west": f"{BLOCK}.2"}
 ZONES = ("east-a", "east-b", "west-a", "west-b")
 ENVOYS = {zone: f"{BLOCK}.{10 + index}" for index, zone in enumerate(ZONES)}
-os.environ["GRPC_XDS_BOOTSTRAP_CONFIG"] = json.dumps(
-    {
-        "xds_servers": [{"server_uri": f"{PLANES['east']}:7445", "channel_creds": [{"type": "insecure"}]}],
-        "node": {"id": "grpcio", "locality": {"zone": "east-a"}, "metadata": {"portolan.dev/namespace": "shop"}},
-    }
-)
+PROXY = f"{ENVOYS['east-a']}:3128"
 
 
 class Lab(unittest.TestCase):
@@ -41,11 +37,11 @@ class Lab(unittest.TestCase):
         for cluster in PLANES:
             (self.folder / cluster).mkdir()
 
-    def write_topology(self, gateways):
+    def write_topology(self, gateways, network=None):
         regions = []
         for name, host in PLANES.items():
             plane = {"address": host, "voter": name == "east"}
-            cluster = {"name": name, "network": name, "gateways": gateways.get(name, []), "controlPlane": plane}
+            cluster = {"name": name, "network": network or name, "gateways": gateways.get(name, []), "controlPlane": plane}
             regions.append({"name": name, "zones": [f"{name}-a", f"{name}-b"], "clusters": [cluster]})
         header = {"apiVersion": "portolan.dev/v1alpha1", "kind": "Topology", "metadata": {"name": "lab"}}
         self.write("topology.json", header | {"spec": {"regions": regions}})
@@ -99,12 +95,12 @@ class Lab(unittest.TestCase):
         self.processes[name].kill()
         self.processes[name].wait()
 
-    def start_plane(self, name, program=PORTOLAN):
+    def start_plane(self, name, *more, program=PORTOLAN):
         ports = {"peer": 7443, "xds": 7444, "xds-plaintext": 7445, "admin": 7480, "metrics": 7481}
         flags = [f"--{flag}-addr={PLANES[name]}:{port}" for flag, port in ports.items()]
         flags += [f"--tls-cert=certs/{name}.pem", f"--tls-key=certs/{name}-key.pem", "--tls-ca=certs/ca.pem"]
         flags += [f"--cluster={name}", f"--data-dir=data-{name}", f"--source=files:{name}"]
-        self.spawn(name, program, "serve", "--topology=topology.json", "--xds-plaintext-from=127.0.0.0/8", *flags)
+        self.spawn(name, program, "serve", "--topology=topology.json", "--xds-plaintext-from=127.0.0.0/8", *flags, *more)
         self.until(lambda: self.assertEqual(self.curl(f"{PLANES[name]}:7481/readyz")[0], 200))
 
     def start_envoy(self, zone, identity, *flags):
@@ -112,17 +108,18 @@ class Lab(unittest.TestCase):
         flags += (f"--tls-cert=certs/{identity}.pem", f"--tls-key=certs/{identity}-key.pem", "--tls-ca=certs/ca.pem")
         flags += ("--topology=topology.json", f"--server={PLANES[zone[:4]]}:7444", f"--sds-file={zone}-sds.json")
         self.write(f"{zone}.json", json.loads(self.output(PORTOLAN, "bootstrap", "envoy", *flags)))
-        self.spawn(zone, "envoy", "-c", f"{zone}.json", "--concurrency", "1", "--disable-hot-restart", "-l", "warning")
+        options = ("--concurrency", "1", "--disable-hot-restart", "--drain-time-s", "20", "-l", "warning")
+        self.spawn(zone, "envoy", "-c", f"{zone}.json", *options)
 
     def start_gateway(self, zone, *flags):
         self.start_envoy(zone, f"{zone[:4]}.gateway", f"--network-gateway={ENVOYS[zone]}", *flags)
 
-    def start_all(self, *flags):
+    def start_all(self, *flags, zones=ZONES):
         for cluster in PLANES:
             self.start_plane(cluster)
-        for zone in ZONES:
+        for zone in zones:
             self.start_gateway(zone, *flags)
-        for zone in ZONES:
+        for zone in zones:
             url = f"{ENVOYS[zone]}:15021/clusters/{'west' if 'east' in zone else 'east'}"
             self.until(lambda url=url: self.assertEqual(self.curl(url), (200, "ok")))
         self.until(lambda: self.assertNotIn("network_unreachable", self.portolan("status -o json")))
@@ -132,13 +129,38 @@ class Lab(unittest.TestCase):
         self.addCleanup(self.pods[-1].stop)
         return self.pods[-1]
 
-    def dial(self, target, tls=False):
+    def dial(self, target, tls=False, zone="east-a", options=()):
+        """A client with connections of its own."""
+        server = {"server_uri": f"{PLANES[zone[:4]]}:7445", "channel_creds": [{"type": "insecure"}]}
+        node = {"id": os.urandom(4).hex(), "locality": {"zone": zone}, "metadata": {"portolan.dev/namespace": "shop"}}
+        bootstrap = ("grpc.TEST_ONLY_DO_NOT_USE_IN_PROD.xds_bootstrap_config", json.dumps({"xds_servers": [server], "node": node}))
+        options = [*OPTIONS, *options, bootstrap, ("grpc.use_local_subchannel_pool", 1)]
         if tls:
-            channel = grpc.secure_channel(target, grpc.ssl_channel_credentials(self.certificate[0].read_bytes()))
+            channel = grpc.secure_channel(target, grpc.ssl_channel_credentials(self.certificate[0].read_bytes()), options)
         else:
-            channel = grpc.insecure_channel(target)
+            channel = grpc.insecure_channel(target, options)
         self.addCleanup(channel.close)
         return channel
+
+    def callers(self, name="cart.shop", options=()):
+        """By path, a client that has reached a service of west."""
+        found = {
+            "direct": self.dial(f"xds:///{name}", zone="west-a", options=options),
+            "gateways": self.dial(f"xds:///{name}", options=options),
+            "proxy": self.dial(PROXY, options=[*options, ("grpc.default_authority", f"{name}:8080")]),
+        }
+        for channel in found.values():
+            self.until(lambda channel=channel: self.assertTrue(all(":grpc" in it for it in calls(channel, 10))))
+        return found
+
+    def everywhere(self, expected, observe, name="cart.shop"):
+        """Asserts that the caller of each path observes the same."""
+        found = {path: observe(channel) for path, channel in self.callers(name).items()}
+        self.assertEqual(found, dict.fromkeys(found, expected))
+
+    def metric(self, url, pattern):
+        """The sum of the matching series."""
+        return sum(float(line.split()[-1]) for line in self.curl(url)[1].splitlines() if re.match(pattern, line))
 
     def until(self, check, seconds=40):
         """Repeats `check` until its assertions hold, and returns its result."""
@@ -172,6 +194,34 @@ class Lab(unittest.TestCase):
             done.set()
             thread.join()
         self.assertTrue(answers and all(answer.endswith(":grpc") for answer in answers), answers)
+
+
+class Stream:
+    """An open call in both directions."""
+
+    def __init__(self, channel):
+        self.requests = queue.Queue()
+        self.call = channel.stream_stream("/Echo/Stream")(iter(self.requests.get, None))
+        self.call.add_done_callback(lambda _: self.requests.put(None))
+        self.pod = self.answer()
+
+    def answer(self):
+        self.requests.put(b"")
+        try:
+            return next(self.call).decode()
+        except grpc.RpcError as error:
+            return error.code().name
+
+    def works(self):
+        return ":" in self.pod and self.answer() == self.pod
+
+
+def begin(channel, timeout=10, body=b"", **metadata):
+    return channel.unary_unary("/Echo/Call").future(body, timeout=timeout, metadata=[(k, str(v)) for k, v in metadata.items()])
+
+
+def codes(futures):
+    return {it.code().name for it in list(futures)}
 
 
 def call(channel, **metadata):

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # run.sh [UNITTEST-ARGUMENT…]: tests gateways with real Envoys, control planes and clients on loopback.
+# `run.sh faults` injects network faults, in a network namespace of its own. That needs root.
 # It tests $PORTOLAN, by default the debug build.
 set -euo pipefail
 cd "$(dirname "$0")"
@@ -17,4 +18,8 @@ if [ ! -e "$venv/bin/get" ]; then
   go build -o "$venv/bin/get" get.go
 fi
 unset {http,https,grpc,all,no}_proxy {HTTP,HTTPS,GRPC,ALL,NO}_PROXY "${!PORTOLAN_@}"
-PATH="$venv/bin:$PATH" exec python -B -m unittest --verbose "$@"
+namespace=()
+if [[ ${1:-} = faults* ]]; then
+  namespace=(unshare --net sh -c 'ip link set lo up && exec "$@"' sh)
+fi
+PATH="$venv/bin:$PATH" exec "${namespace[@]}" python -B -m unittest "$@" --verbose

@@ -70,6 +70,23 @@ class Ingress(Lab):
         self.until(lambda: self.assertEqual(statuses("a"), [200, 421, 421, 404]))
         self.assertEqual(statuses("c"), [421, 421, 200, 404])
 
+    def test_a_backend_tls_policy_covers_one_port_of_another_clusters_service(self):
+        self.write_topology({}, network="shared")
+        self.write("west/stock.json", service("stock.shop", [self.pod("west-a")]))
+        self.start_plane("west")
+        imported = {"group": "multicluster.x-k8s.io", "kind": "ServiceImport", "name": "stock"}
+        rules = [{"matches": [{"path": {"value": f"/{it}"}}], "backendRefs": [imported | {"port": it}]} for it in (80, 443)]
+        metadata, data = {"name": "ca", "namespace": "shop"}, {"ca.crt": self.certificate[0].read_text()}
+        validation = {"hostname": "cart.shop", "caCertificateRefs": [{"group": "", "kind": "ConfigMap", "name": "ca"}]}
+        objects = [
+            {"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data},
+            gateway_object("HTTPRoute", "cart", parentRefs=[{"name": "edge"}], rules=rules),
+            gateway_object("BackendTLSPolicy", "tls", targetRefs=[imported | {"sectionName": "https"}], validation=validation),
+        ]
+        self.write("east/route.json", objects)
+        self.gateway()
+        self.until(lambda: [self.assertEqual(self.fetch(f"{HOST}:8080/{port}")["pod"], "west-a") for port in (80, 443)], seconds=20)
+
     def test_backend_tls_policy(self):
         def check(status, ca, **validation):
             metadata = {"name": "ca", "namespace": "shop"}

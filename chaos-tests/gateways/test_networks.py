@@ -1,11 +1,10 @@
 """Calls between networks, through network gateways and hand-written ones."""
 
 import json
-import queue
 import shutil
 import ssl
 
-from lab import ENVOYS, PLANES, ZONES, Lab, call, calls
+from lab import ENVOYS, PLANES, ZONES, Lab, Stream, call, calls
 from pods import gateway_object, service
 
 WEST = ("west-a:grpc", "west-b:grpc")
@@ -76,11 +75,8 @@ class Networks(Lab):
 
     def test_rotation_restarts_and_new_services_fail_no_call(self):
         self.start_all()
-        channel, requests = self.dial("xds:///cart.shop"), queue.Queue()
-        self.addCleanup(requests.put, None)
-        stream = channel.stream_stream("/Echo/Stream")(iter(requests.get, None))
-        requests.put(b"")
-        first = next(stream)
+        channel = self.dial("xds:///cart.shop")
+        stream = Stream(channel)
         with self.no_failed_call(channel):
             shutil.copytree(self.folder / "certs", self.folder / "renewed")
             self.issue("renewed")
@@ -97,8 +93,58 @@ class Networks(Lab):
                 self.start_plane(cluster)
             self.write("west/stock.json", service("stock.shop", self.west))
             self.expect(self.dial("xds:///stock.shop"), *WEST)
-        requests.put(b"")
-        self.assertEqual(next(stream), first)
+        self.assertTrue(stream.works())
+
+    def test_clients_leave_the_envoy_of_a_drained_zone(self):
+        self.start_all()
+        channel = self.dial("xds:///cart.shop")
+
+        def used():
+            def counts():
+                return [self.metric(f"{ENVOYS[it]}:9901/stats", "http.outbound.downstream_rq_total") for it in ZONES[:2]]
+
+            before = counts()
+            self.assertEqual(set(calls(channel)), set(WEST))
+            return [now > earlier for now, earlier in zip(counts(), before, strict=True)]
+
+        for line, expected in (("drain zone=east-a --reason test --over 0s", [False, True]), ("undrain zone=east-a", [True, True])):
+            self.portolan(line)
+            self.until(lambda expected=expected: self.assertEqual(used(), expected), seconds=10)
+
+    def test_a_routes_backend_inherits_a_drain_behind_the_gateway(self):
+        parent = {"group": "", "kind": "Service", "name": "shop"}
+        route = gateway_object("GRPCRoute", "shop", parentRefs=[parent], rules=[{"backendRefs": [{"name": "cart", "port": 8080}]}])
+        self.write("east/shop.json", [route, *service("shop.shop", []), *service("cart.shop", [])])
+        self.start_all()
+        routed, direct = self.dial("xds:///shop.shop"), self.dial("xds:///cart.shop")
+        self.expect(routed, *WEST)
+        with self.no_failed_call(routed):
+            self.portolan("drain zone=west-a --service shop.shop --reason test --over 0s --force --wait")
+        self.assertEqual((set(calls(routed)), set(calls(direct))), ({"west-b:grpc"}, set(WEST)))
+
+    def test_the_workloads_ca_cannot_issue_a_gateways_identity(self):
+        self.issue("workloads")
+        for suffix in (".pem", "-key.pem"):
+            shutil.copy(self.folder / f"workloads/east.gateway{suffix}", self.folder / f"certs/forged{suffix}")
+        self.start_plane("east", "--xds-client-ca=workloads/ca.pem")
+        self.start_envoy("east-b", "forged", f"--network-gateway={ENVOYS['east-b']}")
+        self.start_gateway("east-a")
+        self.until(lambda: self.assertEqual(self.curl(f"{ENVOYS['east-a']}:15021/ready")[0], 200))
+        self.until(lambda: self.assertIn("TLS", (self.folder / "east-b.log").read_text()))
+        self.assertEqual(self.curl(f"{ENVOYS['east-b']}:15021/ready")[0], 0)
+
+    def test_an_ingress_on_the_same_port_is_not_taken_for_the_gateway(self):
+        address = ENVOYS["west-b"]
+        self.write_topology({"west": [f"{ENVOYS['west-a']}:15443"]})
+        listeners = [{"name": "web", "port": 15443, "protocol": "HTTP"}]
+        self.write("west/edge.json", gateway_object("Gateway", "edge", gatewayClassName="portolan", listeners=listeners, addresses=[{"value": address}]))
+        for cluster in PLANES:
+            self.start_plane(cluster)
+        self.start_envoy("west-b", "client", "--gateway=shop/edge")
+        self.until(lambda: self.assertIn("port 8080 cannot fail over to west", self.portolan("status")))
+        for zone in ("east-a", "west-a"):
+            self.start_gateway(zone)
+        self.expect(self.dial("xds:///cart.shop"), *WEST)
 
     def test_dead_gateways_are_left_and_reported(self):
         self.write("east/stock.json", service("stock.shop", [self.pod("east-a")]))
@@ -142,3 +188,15 @@ class Networks(Lab):
             self.write("west/route.json", gateway_object("GRPCRoute", "cart", parentRefs=[{"name": "edge"}], rules=rules))
             self.expect(channel, "west-a:grpc")
         self.expect(self.dial("xds:///cart.shop:8081"), "east-a:admin")
+
+        short, note = self.dial("xds:///cart"), "only when dialed as cart.shop"
+        self.expect(short, "west-a:grpc")
+        route = gateway_object("GRPCRoute", "cart", parentRefs=[{"name": "edge"}], hostnames=["cart.shop"], rules=rules)
+        self.write("west/route.json", route)
+        self.expect(short, "east-a:grpc")
+        self.expect(channel, "west-a:grpc")
+        self.until(lambda: self.assertIn(note, self.portolan("status")))
+        self.assertIn(note, self.portolan("what-if --lose cluster=east --service cart.shop", check=False))
+        self.write("east/cart.json", service("cart.shop", self.pods[2:], ports=["grpc"]))
+        with self.no_failed_call(short):
+            self.until(lambda: self.assertIn("no gateway's route matches", self.portolan("policy get Drain/cluster-east -o json")))

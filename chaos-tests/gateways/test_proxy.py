@@ -1,13 +1,13 @@
 """The forward proxy, for callers without xDS."""
 
 import json
+import socket
 import sys
 
 import grpc
-from lab import ENVOYS, Lab
+from lab import BLOCK, ENVOYS, PLANES, PROXY, Lab
 from pods import gateway_object, service
 
-PROXY = f"{ENVOYS['east-a']}:3128"
 PYTHON = "import sys, urllib.request; print(urllib.request.urlopen(sys.argv[1]).read().decode())"
 CALLERS = (["curl", "--silent"], [sys.executable, "-c", PYTHON], ["get"])
 
@@ -47,6 +47,36 @@ class Proxy(Lab):
         self.assertEqual((seen["path"], seen["bytes"], seen["headers"]["host"]), ("/a//b?c", 4, "cart.shop"))
         self.assertFalse([name for name in seen["headers"] if "portolan" in name or "envoy" in name])
         self.assertEqual(self.curl("--proxy", PROXY, "http://cart.shop.svc.cluster.local")[0], 503)
+
+    def test_pod_names_tunnels_and_refusals(self):
+        for url, pod in (("east-b.cart.shop.svc.cluster.local", "east-b"), ("east-b.cart.shop:9080", "east-b"), ("cart.shop.svc:9080", "east")):
+            self.assertIn(pod, self.fetch("--proxy", PROXY, f"http://{url}")["pod"], url)
+        self.assertIn("X-CaSe", self.fetch("--proxy", PROXY, "--header", "X-CaSe: 1", "http://cart.shop")["names"])
+        for is_remote in (False, True):
+            for flags in (("--proxytunnel", "http://cart.shop"), ("--cacert", "app.crt", "https://cart.shop")):
+                pod = "west-a" if is_remote else "east-a"
+                self.until(lambda flags=flags, pod=pod: self.assertEqual(self.fetch("--proxy", PROXY, *flags)["pod"], pod))
+            self.portolan("drain cluster=east --reason test --over 0s")
+        for line in (f"CONNECT {self.east[0].address}:9080", "CONNECT cart.shop:81", "GET http://gone.cart.shop.svc/"):
+            with socket.create_connection(PROXY.split(":"), 5) as connection:
+                connection.sendall(f"{line} HTTP/1.1\r\nhost: cart.shop\r\nconnection: close\r\n\r\n".encode())
+                self.assertRegex(connection.makefile().read(), "(?s)502.*serves only known services", line)
+
+    def test_it_listens_at_every_address_of_its_pod(self):
+        self.kill("east-b")
+        other = f"{BLOCK}.50"
+        node = json.dumps({"node": {"metadata": {"portolan.dev/addresses": f"{ENVOYS['east-b']},{other}"}}})
+        self.spawn("east-b", *self.processes["east-b"].args, "--config-yaml", node)
+        self.until(lambda: self.fetch("--proxy", f"{other}:3128", "http://cart.shop"))
+        socket.create_connection((other, 15443), 5).close()
+
+    def test_the_environment_of_the_manual_leaves_xds_calls_alone(self):
+        server = {"server_uri": f"{PLANES['east']}:7445", "channel_creds": [{"type": "insecure"}]}
+        bootstrap = json.dumps({"xds_servers": [server], "node": {"id": "both", "locality": {"zone": "east-a"}}})
+        program = f"{PYTHON}; import grpc; print(grpc.insecure_channel('xds:///cart.shop').unary_unary('/Echo/Call')(b'', 9))"
+        proxies = {"http_proxy": f"http://{PROXY}", "https_proxy": f"http://{PROXY}", "grpc_proxy": ""}
+        text = self.output(sys.executable, "-c", program, "http://cart.shop", GRPC_XDS_BOOTSTRAP_CONFIG=bootstrap, **proxies)
+        self.assertRegex(text, '(?s)"pod": "east-a".*east-a:grpc')
 
     def test_it_follows_routes_and_reaches_only_known_services(self):
         self.assertEqual(self.fetch("--proxy", PROXY, "--data", "first", "http://cart.shop")["bytes"], 5)

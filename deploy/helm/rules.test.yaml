@@ -106,6 +106,18 @@ tests:
           - {labels: '{alertname="PortolanPolicyDiverged"}', value: 1}
           - {labels: '{alertname="PortolanPolicyDataLost"}', value: 1}
           - {labels: '{alertname="PortolanNetworkUnreachable"}', value: 1}
+  - name: each connection between gateways that closes with open calls fires for five minutes
+    interval: 1m
+    input_series:
+      - {series: 'portolan_ready', values: 1x20}
+      - {series: 'envoy_cluster_upstream_cx_destroy_with_active_rq{envoy_cluster_name="portolan_network/peers/west"}', values: _ 1x9 2x9}
+      - {series: 'envoy_cluster_upstream_cx_destroy_with_active_rq{envoy_cluster_name="other"}', values: 1+1x20}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 2m
+        exp_samples: &closed [{labels: '{alertname="PortolanGatewayConnectionsClosed"}', value: 1}]
+      - {expr: 'count by (alertname) (ALERTS{alertstate="firing"})', eval_time: 9m, exp_samples: []}
+      - {expr: 'count by (alertname) (ALERTS{alertstate="firing"})', eval_time: 13m, exp_samples: *closed}
   - name: a fault that is only observed fires
     interval: 1m
     input_series:

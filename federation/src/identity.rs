@@ -70,6 +70,10 @@ impl SpiffeId {
         Self { trust_domain: trust_domain.into(), path: format!("/network-gateway/{cluster}").into() }
     }
 
+    pub(crate) fn is_network_gateway(&self) -> bool {
+        self.path.starts_with("/network-gateway/")
+    }
+
     /// The trust domain, as given.
     #[must_use]
     pub fn trust_domain(&self) -> &str {

@@ -87,7 +87,7 @@ pub(crate) async fn run(
         let unknown = subjects.iter().filter(|(_, it)| !is_placed(&it.scope, &topology));
         let unknown: BTreeMap<_, _> = unknown.map(|(key, it)| (key.clone(), it.scope.clone())).collect();
         let leads_to = |target: &Target, scope: &Scope| leads_to(&catalog, &topology, &cluster, target, scope);
-        let mut measured = meter.measure(&topology, &cluster, subjects, &reporters, leads_to);
+        let mut measured = meter.measure(&topology, &cluster, &catalog.networks(), subjects, &reporters, leads_to);
         for (key, measurement) in &mut measured {
             measurement.provisional |= Instant::now() < reconnected;
             if let Some(scope) = unknown.get(key) {

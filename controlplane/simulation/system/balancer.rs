@@ -79,7 +79,7 @@ fn to_envoys<'a>(world: &'a World, mut flow: Flow<'a>) -> Option<Flow<'a>> {
         let is_meant = *to == flow.group.locality.cluster && flow.backend.cluster.contains(name.split(':').next()?);
         let peers = Vec::from_iter(world.peers_of(envoy, *to).filter(|_| is_meant));
         for (address, peer) in &peers {
-            let backend = peer.forwarding.inbound.get(name).map(std::slice::from_ref).unwrap_or_default();
+            let backend = peer.forwarding.backend(name).map(std::slice::from_ref).unwrap_or_default();
             for mut hop in flows(world, *to, backend) {
                 hop.share *= part / peers.len() as f64;
                 flow.success += hop.share * hop.success;

@@ -44,6 +44,13 @@ pub struct Forwarding {
     pub peers: BTreeSet<usize>,
 }
 
+impl Forwarding {
+    /// A backend's own virtual host also matches it with any route.
+    pub fn backend(&self, destination: &str) -> Option<&Backend> {
+        self.inbound.get(destination).or_else(|| self.inbound.get(destination.split('@').next()?))
+    }
+}
+
 pub struct Envoy {
     pub address: IpAddr,
     pub locality: Locality,

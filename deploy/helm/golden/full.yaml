@@ -133,13 +133,19 @@ data:
     node:
       cluster: "usw2"
       metadata:
+        portolan.dev/os: linux
         portolan.dev/tls-cert: /tls/tls.crt
         portolan.dev/tls-key: /tls/tls.key
         portolan.dev/tls-ca: /ca/ca.crt
         portolan.dev/proxy-port: "3128"
     admin: {address: {socket_address: {address: 127.0.0.1, port_value: 9901}}}
     deferred_stat_options: {enable_deferred_creation_stats: true}
-    layered_runtime: {layers: [{name: portolan, static_layer: {re2.max_program_size.error_level: 1000000}}]}
+    layered_runtime:
+      layers:
+        - name: portolan
+          static_layer:
+            re2.max_program_size.error_level: 1000000
+            overload.premature_reset_total_stream_count: 2000000000
     dynamic_resources:
       ads_config: {api_type: DELTA_GRPC, grpc_services: [{envoy_grpc: {cluster_name: portolan}}]}
       cds_config: {ads: {}}
@@ -168,6 +174,10 @@ data:
                 alpn_protocols: [h2]
                 tls_certificate_sds_secret_configs: [{name: client, sds_config: {path_config_source: {path: /config/client.yaml}}}]
                 validation_context_sds_secret_config: {name: server, sds_config: {path_config_source: {path: /config/server.yaml}}}
+        - name: portolan.network/admin
+          load_assignment:
+            cluster_name: portolan.network/admin
+            endpoints: [{lb_endpoints: [{endpoint: {address: {socket_address: {address: 127.0.0.1, port_value: 9901}}}}]}]
   client.yaml: |
     resources:
       - "@type": type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.Secret
@@ -1091,7 +1101,7 @@ rules:
     resources: [gatewayclasses, gateways, referencegrants, backendtlspolicies]
     verbs: [list, watch]
   - apiGroups: [gateway.networking.k8s.io]
-    resources: [gatewayclasses/status, gateways/status]
+    resources: [gatewayclasses/status, gateways/status, backendtlspolicies/status]
     verbs: [patch]
   - apiGroups: [""]
     resources: [secrets, configmaps]
@@ -1222,7 +1232,10 @@ metadata:
     example.com/internal: "true"
 spec:
   type: LoadBalancer
-  loadBalancerSourceRanges: ["192.0.2.0/24"]
+  ipFamilyPolicy: PreferDualStack
+  ipFamilies: ["IPv6","IPv4"]
+  loadBalancerSourceRanges:
+    - 192.0.2.0/24
   selector:
     app.kubernetes.io/name: portolan-gateway
     app.kubernetes.io/instance: portolan
@@ -1231,6 +1244,29 @@ spec:
       port: 15443
       targetPort: inbound
       appProtocol: tls
+
+---
+# Source: portolan/templates/network-gateway.yaml
+# The scrape target for Prometheus.
+apiVersion: v1
+kind: Service
+metadata:
+  name: portolan-envoys
+  namespace: portolan
+  labels:
+    app.kubernetes.io/instance: portolan
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: portolan-gateway
+    app.kubernetes.io/version: 0.1.3
+    helm.sh/chart: portolan-0.1.3
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/name: portolan-gateway
+    app.kubernetes.io/instance: portolan
+  ports:
+    - {name: http-metrics, port: 15021, targetPort: health, appProtocol: http}
 
 ---
 # Source: portolan/templates/network-gateway.yaml
@@ -1246,6 +1282,8 @@ metadata:
     app.kubernetes.io/version: 0.1.3
     helm.sh/chart: portolan-0.1.3
 spec:
+  ipFamilyPolicy: PreferDualStack
+  ipFamilies: ["IPv6","IPv4"]
   trafficDistribution: PreferSameZone
   selector:
     app.kubernetes.io/name: portolan-gateway
@@ -1373,7 +1411,7 @@ spec:
         app.kubernetes.io/name: portolan-gateway
         app.kubernetes.io/instance: portolan
       annotations:
-        checksum/bootstrap: 4dd775e023bdf16f03dbad39efa37578f9c8abb7e485244f590d8e82eabf4549
+        checksum/bootstrap: 5a29da22c983af0c779d4e03ff7c79726fcf7add033cbe784ac3e3c241771133
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
@@ -1394,13 +1432,17 @@ spec:
             - --config-path
             - /config/envoy.yaml
             - --config-yaml
-            - 'node: {id: "$(POD_NAME)", metadata: {portolan.dev/network-gateway: "$(POD_IP)", portolan.dev/node: "$(NODE_NAME)"}}'
+            - 'node: {id: "$(POD_NAME)", metadata: {portolan.dev/network-gateway: "$(POD_IP)", portolan.dev/addresses: "$(POD_IPS)", portolan.dev/node: "$(NODE_NAME)"}}'
             - --concurrency
             - "2"
             - --disable-hot-restart
+            # How long a cluster that left the topology keeps its open calls.
+            - --drain-time-s
+            - "20"
           env:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+            - {name: POD_IPS, valueFrom: {fieldRef: {fieldPath: status.podIPs}}}
             - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
           ports:
             - {name: inbound, containerPort: 15443}
@@ -1680,6 +1722,28 @@ spec:
     group: cert-manager.io
     kind: ClusterIssuer
     name: portolan-ca
+
+---
+# Source: portolan/templates/network-gateway.yaml
+apiVersion: monitoring.coreos.com/v1
+kind: ServiceMonitor
+metadata:
+  name: portolan-gateway
+  namespace: portolan
+  labels:
+    app.kubernetes.io/instance: portolan
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: portolan-gateway
+    app.kubernetes.io/version: 0.1.3
+    helm.sh/chart: portolan-0.1.3
+    release: prometheus
+spec:
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: portolan-gateway
+      app.kubernetes.io/instance: portolan
+  endpoints:
+    - {port: http-metrics, path: /metrics, interval: 30s}
 
 ---
 # Source: portolan/templates/servicemonitor.yaml

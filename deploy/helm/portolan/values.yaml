@@ -125,12 +125,15 @@ networkGateway:
   # A Secret with tls.crt, tls.key and ca.crt, for the URI SAN spiffe://TOPOLOGY-NAME/network-gateway/CLUSTER. With
   # tls.certManager, the chart has one issued.
   existingSecret: ""
-  # The Service whose address the topology lists under this cluster's `gateways`. It must pass TCP through.
+  # The Service whose address the topology lists under this cluster's `gateways`. It must pass TCP through. Its options
+  # are those of peers.service.
   service:
     type: LoadBalancer
     port: 15443
     nodePort: null
     annotations: {}
+    externalTrafficPolicy: ""
+    loadBalancerClass: ""
     loadBalancerSourceRanges: []
   # A forward proxy for this cluster's callers without xDS, at RELEASE-proxy.NAMESPACE:3128.
   proxy: false
@@ -218,6 +221,7 @@ networkPolicy:
   xdsFrom: []
   metricsFrom: []
 
+# Needs the Prometheus operator's CRDs. With networkGateway, another scrapes its Envoys.
 serviceMonitor:
   enabled: false
   interval: 15s

@@ -13,6 +13,7 @@ use rustls_pki_types::{CertificateDer, UnixTime};
 
 use super::ClientCertificates;
 use super::material::Material;
+use crate::identity::SpiffeId;
 
 /// The credentials in use.
 pub(super) type Current = Arc<RwLock<Arc<Material>>>;
@@ -63,7 +64,10 @@ impl ClientCertVerifier for TheirCertificates {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.verifier().verify_client_cert(certificate, intermediates, now)
+        // A network gateway gets the calls of all clients, so the workloads' CA cannot issue its identity.
+        let is_gateway = SpiffeId::of_certificate(certificate).is_ok_and(|id| id.is_network_gateway());
+        let verifier = if is_gateway { self.current.read().peers.clone() } else { self.verifier() };
+        verifier.verify_client_cert(certificate, intermediates, now)
     }
 
     fn verify_tls12_signature(

@@ -96,6 +96,8 @@ pub struct Effective {
     pub boundaries: Option<Arc<BTreeMap<RegionName, String>>>,
     /// The pairs of a client's cluster and a cluster on another network between which no gateway carries these calls.
     pub no_gateway: BTreeSet<(ClusterName, ClusterName)>,
+    /// For each cluster whose hand-written gateways route only some names to the service, those host names.
+    pub gateway_hostnames: Vec<BTreeSet<String>>,
 }
 
 impl Effective {

@@ -465,6 +465,9 @@ async fn selector_and_backend_tls(lab: Lab) -> anyhow::Result<()> {
     objects.put(&policies, "BackendTLSPolicy", "tls", policy).await?;
     objects.until_status(&objects.routes, "web", of_route, &[accepted, "False UnsupportedProtocol observed 1"]).await?;
     calls_backend(false).await?;
+    let refused = ["False NoValidCACertificate observed 1", "False InvalidCACertificateRef observed 1"];
+    let of_policy = |status: &Value| of_route(&json!({"parents": status["ancestors"]}));
+    objects.until_status(&policies, "tls", of_policy, &refused).await?;
     let status = plane.status_text().await?;
     for line in ["BackendTLSPolicy shop/tls requires TLS", "a.shop: `internalTrafficPolicy: Local` does not apply"] {
         ensure!(status.contains(line), "status does not contain `{line}`:\n{status}");
@@ -474,5 +477,16 @@ async fn selector_and_backend_tls(lab: Lab) -> anyhow::Result<()> {
     let bundle = format!("--from-file=ca.crt={certs}/ca.pem");
     lab.kubectl(&kubeconfig, &["-n", "shop", "create", "configmap", "ca", &bundle]).await?.done()?;
     objects.until_status(&objects.routes, "web", of_route, &[accepted, resolved]).await?;
+    objects.until_status(&policies, "tls", of_policy, &[accepted, resolved]).await?;
+
+    for command in
+        ["create service clusterip edge --tcp 80", "label service edge gateway.networking.k8s.io/gateway-name=edge"]
+    {
+        lab.kubectl(&kubeconfig, &Vec::from_iter(["-n", "shop"].into_iter().chain(command.split(' '))))
+            .await?
+            .done()?;
+    }
+    let kinds = |status: &Value| Vec::from_iter(status["addresses"][0]["type"].as_str().map(str::to_owned));
+    objects.until_status(&objects.gateways, "edge", kinds, &["IPAddress"]).await?;
     calls_backend(true).await
 }

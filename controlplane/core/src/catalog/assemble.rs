@@ -18,7 +18,7 @@ use super::inputs::Inputs;
 use super::ports::Reference;
 use super::ports::counts::{RemotePort, fewer};
 use super::served::NameScope;
-use crate::networks::{Destination, Inbound};
+use crate::networks::Inbound;
 
 /// One service port, as seen from a client's locality.
 #[derive(Debug, Clone, PartialEq)]
@@ -48,6 +48,16 @@ pub(super) enum Waiting {
 
 /// Joins everything that is known of `key`.
 pub(super) fn assemble(inputs: &Inputs, key: &PlanKey, waiting: Waiting) -> Assembled {
+    assemble_via(inputs, key, None, waiting)
+}
+
+/// Like [`assemble`], for the calls that a route of `dialed` sends to the service of `key`.
+pub(super) fn assemble_via(
+    inputs: &Inputs,
+    key: &PlanKey,
+    dialed: Option<&ServicePort>,
+    waiting: Waiting,
+) -> Assembled {
     let view = ServiceView {
         service: key.service.clone(),
         localities: BTreeMap::new(),
@@ -57,6 +67,7 @@ pub(super) fn assemble(inputs: &Inputs, key: &PlanKey, waiting: Waiting) -> Asse
     let mut join = Join {
         inputs,
         key,
+        dialed,
         keep_waiting: waiting == Waiting::Counted,
         reference: reference(inputs, key),
         made: Assembled {
@@ -125,6 +136,7 @@ fn demand(inputs: &Inputs, key: &PlanKey) -> BTreeMap<Locality, f64> {
 struct Join<'a> {
     inputs: &'a Inputs,
     key: &'a PlanKey,
+    dialed: Option<&'a ServicePort>,
     keep_waiting: bool,
     reference: Option<Reference<'a>>,
     made: Assembled,
@@ -215,7 +227,7 @@ impl Join<'_> {
             return cluster.gateways.iter().filter_map(|gateway| gateways.get(gateway)).flatten().copied().collect();
         }
         let port = ServicePort { service: self.key.service.clone(), port };
-        let outbound = networks.outbound.get(&Destination { cluster: cluster.name.clone(), port });
+        let outbound = networks.addresses(&networks.destination(&cluster.name, &port, self.dialed));
         outbound
             .filter(|_| topology.cluster(own).is_some_and(|own| !self.through_gateways(own)))
             .cloned()

@@ -30,6 +30,9 @@ pub struct Call {
     /// The cluster of the one Pod that clients dial.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pod_cluster: Option<ClusterName>,
+    /// Whether clients dial a name that the routes of a hand-written gateway do not match.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unmatched: bool,
 }
 
 /// Marks the plan of a route's backend.
@@ -43,7 +46,7 @@ pub struct Via {
 
 impl From<Query> for Call {
     fn from(query: Query) -> Self {
-        Self { query, via: None, pod_cluster: None }
+        Self { query, via: None, pod_cluster: None, is_unmatched: false }
     }
 }
 
@@ -63,6 +66,8 @@ pub struct Leg {
     pub routed: Option<Routed>,
     /// See [`Call::pod_cluster`].
     pub pod_cluster: Option<ClusterName>,
+    /// See [`Call::is_unmatched`].
+    pub is_unmatched: bool,
 }
 
 /// How a route leads to a backend.
@@ -79,14 +84,19 @@ pub type Lookup<'a> = &'a mut dyn FnMut(&Call) -> Served;
 impl Leg {
     fn new(backend: &ServicePort, scope: NameScope, client: &Locality, routed: Routed) -> Self {
         let is_dialed = *backend == routed.dialed && routed.stable.is_none();
-        Self { query: query(backend, scope, client), routed: (!is_dialed).then_some(routed), pod_cluster: None }
+        Self {
+            query: query(backend, scope, client),
+            routed: (!is_dialed).then_some(routed),
+            pod_cluster: None,
+            is_unmatched: false,
+        }
     }
 
     /// The request for the backend's own plan.
     #[must_use]
     pub fn call(&self) -> Call {
         let via = self.routed.as_ref().map(|it| Via { dialed: it.dialed.clone(), served: it.stable.is_none() });
-        Call { query: self.query.clone(), via, pod_cluster: self.pod_cluster.clone() }
+        Call { query: self.query.clone(), via, pod_cluster: self.pod_cluster.clone(), is_unmatched: self.is_unmatched }
     }
 
     /// The service that clients dial.
@@ -99,7 +109,8 @@ impl Leg {
     pub fn stable(&self) -> Option<Self> {
         let Routed { dialed, stable } = self.routed.as_ref()?;
         let routed = Routed { dialed: dialed.clone(), stable: None };
-        Some(Self::new(stable.as_ref()?, NameScope::Federation, &self.query.client, routed))
+        let leg = Self::new(stable.as_ref()?, NameScope::Federation, &self.query.client, routed);
+        Some(Self { is_unmatched: self.is_unmatched, ..leg })
     }
 
     /// What clients are served, given the answer to [`Leg::call`].
@@ -155,7 +166,8 @@ pub struct Part {
 pub fn resolve(dialed: &Query, service: &Arc<ServedService>, backends: &[BackendRef], lookup: Lookup<'_>) -> Vec<Part> {
     let (client, port) = (&dialed.client, ServicePort { service: dialed.service.clone(), port: service.port });
     if backends.is_empty() {
-        let leg = Leg { query: query(&port, dialed.scope, client), routed: None, pod_cluster: None };
+        let leg =
+            Leg { query: query(&port, dialed.scope, client), routed: None, pod_cluster: None, is_unmatched: false };
         return vec![Part { leg: Some(leg), weight: 1, served: Served::Present(service.clone()) }];
     }
     let mut weights: Vec<(&ServicePort, u64)> = Vec::new();
@@ -186,6 +198,14 @@ pub fn resolve(dialed: &Query, service: &Arc<ServedService>, backends: &[Backend
         Part { served: leg.served(own, lookup), leg: Some(leg), weight: *weight }
     };
     backends.iter().map(part).collect()
+}
+
+/// Like [`resolve`], for the name of `leg`.
+pub fn resolve_leg(leg: &Leg, service: &Arc<ServedService>, backends: &[BackendRef], lookup: Lookup<'_>) -> Vec<Part> {
+    let is_unmatched = leg.is_unmatched;
+    let mut parts = resolve(&leg.query, service, backends, &mut |call| lookup(&Call { is_unmatched, ..call.clone() }));
+    parts.iter_mut().flat_map(|part| &mut part.leg).for_each(|leg| leg.is_unmatched = is_unmatched);
+    parts
 }
 
 /// The stable backend of a split: of those with a ready pod anywhere, the one that is not named as a canary, or has most

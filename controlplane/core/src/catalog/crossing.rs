@@ -1,5 +1,7 @@
 //! Leaves out of a plan the clusters on other networks to which no gateway carries its calls. Pure.
 
+use std::collections::BTreeSet;
+
 use portolan_topology::names::{ClusterName, Locality, ServiceId};
 use portolan_topology::policy::model::Effective;
 use portolan_topology::view::Liveness;
@@ -9,9 +11,16 @@ use super::call::can_use;
 use super::core::PlanKey;
 use super::inputs::Inputs;
 use super::ports::{self, Reference};
-use crate::networks::Obstacle;
+use super::served::NameScope;
+use crate::networks::{Inbound, Obstacle, behind_gateways};
 
-pub(super) fn restrict(inputs: &Inputs, key: &PlanKey, assembled: &mut Assembled, policy: &mut Effective) {
+pub(super) fn restrict(
+    inputs: &Inputs,
+    key: &PlanKey,
+    is_unmatched: bool,
+    assembled: &mut Assembled,
+    policy: &mut Effective,
+) {
     let Inputs { networks, topology, .. } = inputs;
     if networks.clusters.is_empty() {
         return;
@@ -19,6 +28,12 @@ pub(super) fn restrict(inputs: &Inputs, key: &PlanKey, assembled: &mut Assembled
     let Some(reference) = Reference::find(inputs, &key.service, key.port) else { return };
     let obstacles = networks.obstacles(topology, &key.service, reference.numbers(inputs, &key.service));
     policy.no_gateway = obstacles.keys().cloned().collect();
+    let from = &key.client.cluster;
+    let hostnames = networks.hostnames(topology, from, &key.service).filter(|_| key.scope == NameScope::Federation);
+    policy.gateway_hostnames = hostnames.map(|(_, names)| names.clone()).collect();
+    let by_name =
+        behind_gateways(topology, from).filter(|to| is_unmatched && networks.inbound(&to.name) == Inbound::Routes);
+    policy.no_gateway.extend(by_name.map(|to| (from.clone(), to.name.clone())));
     let view = &assembled.view;
     let is_usable =
         |to: &Locality| view.liveness_of(&to.cluster) != Liveness::Failed && can_use(topology, policy, &key.client, to);
@@ -44,5 +59,14 @@ pub(super) fn notes(inputs: &Inputs, service: &ServiceId) -> Vec<String> {
     };
     let all =
         ports::by_cluster(inputs, service).flat_map(|(to, ports)| ports.iter().map(move |port| (to, port.number)));
-    all.filter_map(|(to, port)| note(to, port)).collect()
+    all.filter_map(|(to, port)| note(to, port)).chain(names(inputs, service)).collect()
+}
+
+/// A sentence for each cluster to which `service` fails over only under some names.
+fn names(inputs: &Inputs, service: &ServiceId) -> Vec<String> {
+    let note = |(to, names): (&ClusterName, &BTreeSet<String>)| {
+        let names = Vec::from_iter(names.iter().map(String::as_str)).join(" or ");
+        format!("fails over to {to} only when dialed as {names}: the routes of its gateways match no other name")
+    };
+    inputs.networks.hostnames(&inputs.topology, &inputs.cluster, service).map(note).collect()
 }

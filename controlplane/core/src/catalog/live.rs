@@ -221,6 +221,11 @@ impl LiveCatalog {
         self.step(|core, _| core.set_drain_history(history));
     }
 
+    #[doc(hidden)]
+    pub fn networks(&self) -> Arc<Networks> {
+        self.core.lock().inputs().networks.clone()
+    }
+
     /// Replaces the state of the gateways between networks, and replans the affected services.
     #[doc(hidden)]
     pub fn set_networks(&self, networks: Arc<Networks>) {

@@ -12,7 +12,7 @@ use portolan_topology::policy::{Warmup, WeightedCluster};
 use portolan_topology::topology::Topology;
 
 use super::arrivals::Arrivals;
-use super::assemble::{Assembled, Waiting, assemble, listed_regions};
+use super::assemble::{Assembled, Waiting, assemble_via, listed_regions};
 use super::call::RouteTable;
 use super::core::{PlanKey, timestamp};
 use super::crossing;
@@ -149,6 +149,18 @@ impl Planner {
         now: Duration,
         waiting: Waiting,
     ) -> Prepared {
+        self.prepare_named(key, dialed, false, now, waiting)
+    }
+
+    /// Like [`Planner::prepare_via`], for a name that may be [unmatched](super::call::Call::is_unmatched).
+    pub(super) fn prepare_named(
+        &self,
+        key: &PlanKey,
+        dialed: Option<&ServicePort>,
+        is_unmatched: bool,
+        now: Duration,
+        waiting: Waiting,
+    ) -> Prepared {
         let Inputs { cluster, topology, .. } = &self.inputs;
         let port = port_name(&self.inputs, key);
         let mut policy = match dialed {
@@ -167,8 +179,8 @@ impl Planner {
         if key.client.cluster == *cluster {
             policy.drains.extend(services().flat_map(|service| self.controls.overrides.drains(service)));
         }
-        let mut assembled = assemble(&self.inputs, key, waiting);
-        crossing::restrict(&self.inputs, key, &mut assembled, &mut policy);
+        let mut assembled = assemble_via(&self.inputs, key, dialed, waiting);
+        crossing::restrict(&self.inputs, key, is_unmatched, &mut assembled, &mut policy);
         let sharded = assembled.endpoints.values().flatten().any(|endpoint| endpoint.shard.is_some());
         let Controls { defaults, old_cluster, overrides } = &self.controls;
         let modes = policy.resolve_modes(*defaults, *old_cluster, sharded);

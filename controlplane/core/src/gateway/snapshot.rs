@@ -88,6 +88,19 @@ impl Snapshot {
         }
     }
 
+    /// Looks up the ports that no local Service has, by the service and their name.
+    pub fn resolve_other_ports(this: &mut Arc<Self>, mut number_of: impl FnMut(ObjectName, &str) -> Option<u16>) {
+        let is_unresolved = |it: &TlsTarget| it.port.is_none() && it.reference.section_name.is_some();
+        if this.backend_tls.values().flatten().any(is_unresolved) {
+            for (policy, targets) in &mut Arc::make_mut(this).backend_tls {
+                for TlsTarget { reference, port, .. } in targets.iter_mut().filter(|it| is_unresolved(it)) {
+                    let service = ObjectName::new(&policy.namespace, &reference.name);
+                    *port = reference.section_name.as_deref().and_then(|name| number_of(service, name));
+                }
+            }
+        }
+    }
+
     /// The TLS settings for `backend`, if a BackendTLSPolicy covers it. One that names its port wins, and then the oldest.
     pub fn tls_of(&self, Backend { service, port, .. }: &Backend) -> Option<Result<BackendTls, String>> {
         let policies = self.backend_tls.iter().filter(|(name, _)| *name.namespace == *service.namespace());
@@ -97,7 +110,11 @@ impl Snapshot {
         let targets = policies.flat_map(|(_, targets)| targets).filter(covers);
         let target = targets.min_by_key(|it| (it.port.is_none(), it.policy.metadata.seniority()))?;
         let name = target.policy.metadata.object_name();
-        Some(target.resolve(&self.ca_bundles).map_err(|why| format!("BackendTLSPolicy {name} requires TLS, but {why}")))
+        Some(
+            target
+                .resolve(&self.ca_bundles)
+                .map_err(|why| format!("BackendTLSPolicy {name} requires TLS, but {}", why.message)),
+        )
     }
 
     /// The namespaces that the selector of a listener matches, or why it is invalid.

@@ -9,6 +9,7 @@
 mod envoy;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -17,7 +18,7 @@ use portolan_topology::names::{ClusterName, ServiceId, ServicePort};
 use portolan_topology::topology::{Cluster, Topology};
 use serde::{Deserialize, Serialize};
 
-pub use self::envoy::{ADDRESS_KEY, EnvoySpec, HEALTH_PORT, INBOUND_PORT, OUTBOUND_PORTS};
+pub use self::envoy::{ADDRESS_KEY, EnvoySpec, HEALTH_PORT, INBOUND_PORT, OUTBOUND_PORTS, Platform};
 
 /// What listens at a cluster's `gateways`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,11 +38,28 @@ pub enum Inbound {
 #[serde(default)]
 pub struct Gateways {
     pub inbound: Inbound,
+    /// Whether it runs a network gateway although `inbound` is another. Other clusters then probe for it at its `gateways`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_unconfirmed: bool,
     /// The clusters that its network gateway reaches.
     pub reaches: BTreeSet<ClusterName>,
+    /// For those that it has reached for a while, a hash of their `gateways` in its topology.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub found_at: BTreeMap<ClusterName, u64>,
     /// The ports whose configuration its gateways have ACKed. Each service has a gossip record of its own.
     #[serde(skip)]
     pub admitted: Arc<BTreeSet<ServicePort>>,
+    /// The host names that hand-written Gateways route to a service, unless they route all.
+    #[serde(skip)]
+    pub hostnames: BTreeMap<ServiceId, BTreeSet<String>>,
+    /// The route backends that its clients call in other networks, each with the port that they dial.
+    #[serde(skip)]
+    pub routed: BTreeSet<(ServicePort, ServicePort)>,
+    /// Whether its network gateway applies the policy that other clusters' `routed` backends inherit.
+    pub inherits: bool,
+    /// The ports for which clients use [`Destination::is_alternate`].
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub alternate: BTreeSet<ServicePort>,
 }
 
 /// A service port in a cluster on another network.
@@ -50,6 +68,49 @@ pub struct Destination {
     pub cluster: ClusterName,
     #[serde(flatten)]
     pub port: ServicePort,
+    /// For the backend of a route, the port that clients dial.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dialed: Option<ServicePort>,
+    /// A tunnel stays with its pod. When a pod should get no new calls, clients are switched between two ports of their
+    /// own gateway, so they open a new tunnel and finish their calls in the old one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_alternate: bool,
+}
+
+impl Destination {
+    pub fn new(cluster: ClusterName, port: ServicePort) -> Self {
+        Self { cluster, port, dialed: None, is_alternate: false }
+    }
+
+    /// How the first gateway names it to the second: `SERVICE:PORT`, or `BACKEND:PORT@DIALED:PORT`.
+    pub fn header(&self) -> String {
+        self.dialed.as_ref().map_or(self.port.to_string(), |dialed| format!("{}@{dialed}", self.port))
+    }
+
+    /// The inverse of its `Display`.
+    pub fn parse(text: &str) -> Option<Self> {
+        let (text, is_alternate) = text.strip_suffix(ALTERNATE).map_or((text, false), |text| (text, true));
+        let (cluster, header) = text.split_once('/')?;
+        let (port, dialed) = match header.split_once('@') {
+            Some((port, dialed)) => (port, Some(parse_port(dialed)?)),
+            None => (header, None),
+        };
+        Some(Self { cluster: cluster.parse().ok()?, port: parse_port(port)?, dialed, is_alternate })
+    }
+}
+
+const ALTERNATE: &str = "/alternate";
+
+impl fmt::Display for Destination {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}{}", self.cluster, self.header(), if self.is_alternate { ALTERNATE } else { "" })
+    }
+}
+
+/// Reads `SERVICE:PORT`.
+pub fn parse_port(text: &str) -> Option<ServicePort> {
+    let (service, port) = text.split_once(':')?;
+    Some(ServicePort { service: service.parse().ok()?, port: port.parse().ok()? })
 }
 
 /// Why calls cannot cross to a cluster.
@@ -86,6 +147,39 @@ pub fn behind_gateways<'a>(topology: &'a Topology, from: &ClusterName) -> impl I
 impl Networks {
     pub fn inbound(&self, cluster: &ClusterName) -> Inbound {
         self.clusters.get(cluster).map(|it| it.inbound).unwrap_or_default()
+    }
+
+    /// The destination that calls to `port` in `cluster` should use. `dialed` is set for the backend of a route.
+    pub fn destination(&self, cluster: &ClusterName, port: &ServicePort, dialed: Option<&ServicePort>) -> Destination {
+        let gateways = self.clusters.get(cluster);
+        Destination {
+            dialed: dialed.filter(|it| *it != port && gateways.is_some_and(|it| it.inherits)).cloned(),
+            is_alternate: gateways.is_some_and(|it| it.alternate.contains(port)),
+            ..Destination::new(cluster.clone(), port.clone())
+        }
+    }
+
+    /// Where this cluster's network gateway takes the calls for `wanted`, or meanwhile those for the most similar destination.
+    pub fn addresses(&self, wanted: &Destination) -> Option<&Vec<SocketAddr>> {
+        let similar = [wanted.dialed.clone(), None].into_iter().flat_map(|dialed| {
+            [wanted.is_alternate, !wanted.is_alternate].map(|is_alternate| Destination {
+                dialed: dialed.clone(),
+                is_alternate,
+                ..wanted.clone()
+            })
+        });
+        similar.into_iter().find_map(|it| self.outbound.get(&it))
+    }
+
+    /// The clusters whose hand-written Gateways route only some names to `service`, with those names.
+    pub fn hostnames<'a>(
+        &'a self,
+        topology: &'a Topology,
+        from: &ClusterName,
+        service: &'a ServiceId,
+    ) -> impl Iterator<Item = (&'a ClusterName, &'a BTreeSet<String>)> + use<'a> {
+        behind_gateways(topology, from)
+            .filter_map(|to| Some((&to.name, self.clusters.get(&to.name)?.hostnames.get(service)?)))
     }
 
     /// Whether `to`, which is on another network, has a network gateway that `from` does not reach.
@@ -137,10 +231,15 @@ impl Networks {
         let mut changed = Vec::from_iter(moved.into_iter().map(|it| it.port.service));
         for (now, before) in self.clusters.values().zip(before.clusters.values()).filter(|(now, before)| now != before)
         {
-            if (now.inbound, &now.reaches) != (before.inbound, &before.reaches) {
+            if (now.inbound, now.inherits, &now.reaches, &now.hostnames)
+                != (before.inbound, before.inherits, &before.reaches, &before.hostnames)
+            {
                 return Selection::all();
             }
-            changed.extend(now.admitted.symmetric_difference(&before.admitted).map(|it| it.service.clone()));
+            let ports = now.admitted.symmetric_difference(&before.admitted);
+            changed.extend(
+                ports.chain(now.alternate.symmetric_difference(&before.alternate)).map(|it| it.service.clone()),
+            );
         }
         changed.into_iter().collect()
     }

@@ -268,6 +268,7 @@ mod tests {
         let subscription = Subscription {
             query: key.name().query(place("a")),
             via: None,
+            is_unmatched: false,
             served,
             modes: Modes::default(),
             is_own: true,

@@ -349,7 +349,8 @@ impl Stage {
                     now,
                 );
             }
-            let query = |it: Subscription| (Call { query: it.query, via: it.via, pod_cluster: None }, it.is_own);
+            let query =
+                |it: Subscription| (Call { via: it.via, is_unmatched: it.is_unmatched, ..it.query.into() }, it.is_own);
             let queries = Box::from_iter(BTreeSet::from_iter(subscriptions.into_iter().map(query)));
             if self.queries.remove(&service).unwrap_or_default() != queries {
                 self.dirty.services.insert(service.clone());

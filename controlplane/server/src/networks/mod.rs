@@ -13,22 +13,23 @@ use std::time::Duration;
 
 use futures::future::OptionFuture;
 use portolan_core::catalog::LiveCatalog;
+use portolan_core::catalog::details::Details;
 use portolan_core::catalog::exports::Exports;
 use portolan_core::gateway::snapshot::Snapshot;
 use portolan_core::networks::{Destination, Gateways, Inbound, Networks, behind_gateways};
 use portolan_core::retained::Retained;
 use portolan_core::tasks::{self, Tasks, changed};
-use portolan_federation::Federation;
 use portolan_federation::disk::Disk;
 use portolan_federation::exchange::{self, Entries};
 use portolan_federation::model::Wanted;
 use portolan_federation::net::Net;
+use portolan_federation::{Federation, clock};
 use portolan_kube::source::Changes;
-use portolan_topology::address::HostPort;
-use portolan_topology::names::ClusterName;
+use portolan_topology::names::{ClusterName, ServicePort, ZoneName};
+use portolan_topology::policy::model::{PolicyObject, PolicySet};
 use portolan_topology::topology::{Cluster, Topology};
 use portolan_xds::resources::gateway::envoys::{Envoy, Role};
-use portolan_xds::resources::gateway::network::NetworkPlan;
+use portolan_xds::resources::gateway::network::{NetworkPlan, Tunnels};
 use portolan_xds::xds::server::XdsServer;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, interval, sleep};
@@ -40,26 +41,30 @@ use self::state::State;
 
 /// The shortest pause between two steps. A step passes over all services, so changes are batched.
 const PAUSE: Duration = Duration::from_millis(25);
-/// The longest, which bounds how late ports and Envoys expire.
+/// The longest, which bounds how late ports and Envoys expire, and a scheduled drain moves clients between Envoys.
 const TICK: Duration = Duration::from_secs(60);
 
 pub(crate) struct Inputs {
     pub(crate) cluster: ClusterName,
     pub(crate) topology: watch::Receiver<Arc<Topology>>,
     pub(crate) local: Changes,
+    pub(crate) details: watch::Receiver<Arc<Details>>,
     pub(crate) exports: watch::Receiver<Arc<Exports>>,
     pub(crate) objects: watch::Receiver<Arc<Snapshot>>,
     pub(crate) catalog: Arc<LiveCatalog>,
     pub(crate) federation: Arc<Federation>,
     pub(crate) xds: XdsServer,
+    pub(crate) tunneled: watch::Receiver<BTreeMap<String, Instant>>,
 }
 
 /// Returns once the catalog has the stored state, so that its first plans already use it.
 pub(crate) fn start(inputs: Inputs, net: Arc<dyn Net>, disk: Arc<dyn Disk>) -> AbortOnDropHandle<()> {
     let (retained, state) = Retained::open("network-gateway", disk, inputs.federation.exchange().clone());
     let (wanted, records) = (inputs.catalog.wanted_from(), inputs.federation.exchange().records());
-    let (remote, networks, targets, services, sent) = Default::default();
-    let mut stage = Stage { inputs, retained, state, wanted, records, remote, networks, targets, services, sent };
+    let (remote, networks, targets, services, tunnels, sent) = Default::default();
+    let policy = inputs.federation.policy().applied();
+    let mut stage =
+        Stage { inputs, retained, state, policy, wanted, records, remote, networks, targets, services, tunnels, sent };
     stage.step();
     tasks::spawn("networks", stage.run(net))
 }
@@ -68,6 +73,7 @@ struct Stage {
     inputs: Inputs,
     retained: Retained<State>,
     state: State,
+    policy: watch::Receiver<Arc<PolicySet>>,
     wanted: watch::Receiver<Wanted>,
     records: watch::Receiver<Arc<exchange::Snapshot<ClusterName>>>,
     /// The other clusters' records, and what they say.
@@ -77,6 +83,7 @@ struct Stage {
     targets: watch::Sender<Vec<Target>>,
     /// `None` while no Envoy of the network gateway is connected.
     services: Option<Services>,
+    tunnels: Tunnels,
     /// The last plan, and the newest stream that has it.
     sent: Option<(NetworkPlan, u64)>,
 }
@@ -87,6 +94,7 @@ impl Stage {
         let _probes =
             Tasks::current().spawn_finite("gateway probes", probes::run(net, self.targets.subscribe(), sender));
         let (mut role, mut ticks) = (self.inputs.federation.exchange().role(), interval(TICK));
+        let mut rerouted = self.inputs.xds.services().diverted();
         loop {
             let is_news = tokio::select! {
                 () = changed(&mut self.records) => self.read_records(),
@@ -94,7 +102,11 @@ impl Stage {
                     round.into_iter().fold(false, |any, (target, answer)| any | self.state.probed(target, answer))
                 }
                 () = changed(&mut self.wanted), if self.state.has_envoys() => true,
+                () = changed(&mut self.policy), if self.state.has_envoys() => true,
                 () = changed(&mut self.inputs.topology) => true,
+                () = changed(&mut self.inputs.tunneled) => true,
+                () = self.tunnels.changed() => true,
+                () = changed(&mut rerouted), if self.state.has_envoys() => true,
                 () = changed(&mut role) => true,
                 () = self.inputs.xds.envoys().changed() => true,
                 () = self.retained.changed() => true,
@@ -124,27 +136,46 @@ impl Stage {
     fn step(&mut self) {
         let (topology, now) = (self.inputs.topology.borrow_and_update().clone(), Instant::now());
         let (envoys, others) = (self.inputs.xds.envoys().all(), self.retained.others());
-        self.merge(&topology, &envoys, &others);
+        let listed = topology.cluster(&self.inputs.cluster).map_or(&[][..], |own| &own.gateways);
+        self.merge(listed, &envoys, &others);
         let mut networks = self.other_clusters(&topology);
-        let managed = behind_gateways(&topology, &self.inputs.cluster);
-        let managed = Vec::from_iter(managed.filter(|cluster| networks.inbound(&cluster.name) == Inbound::Managed));
+        let behind = Vec::from_iter(behind_gateways(&topology, &self.inputs.cluster));
+        if let Some(own) = topology.cluster(&self.inputs.cluster) {
+            self.state.locate(own, &behind, networks.clusters.values());
+        }
+        let managed = Vec::from_iter(
+            behind.iter().copied().filter(|cluster| networks.inbound(&cluster.name) == Inbound::Managed),
+        );
         self.state.remember(&managed);
-        let peers = Vec::from_iter(managed.iter().map(|cluster| cluster.name.clone()));
+        let mut peers = Vec::from_iter(managed.iter().map(|cluster| cluster.name.clone()));
         self.state.wanted = self.destinations(&topology, &networks, &peers);
+        let unconfirmed =
+            behind.iter().copied().filter(|it| networks.clusters.get(&it.name).is_some_and(|it| it.has_unconfirmed));
+        peers.extend(unconfirmed.map(|cluster| cluster.name.clone()));
         let exchange = self.inputs.federation.exchange();
-        if *exchange.role().borrow() == exchange::Role::Publisher {
+        let is_publisher = *exchange.role().borrow() == exchange::Role::Publisher;
+        let tunneled = self.inputs.tunneled.borrow_and_update().clone().into_iter().filter(|(_, at)| now < *at + TICK);
+        self.state.tunneled = tunneled.map(|(name, _)| name).collect();
+        if let Some(client) = topology.locality(&self.inputs.cluster, None) {
+            let all = others.iter().flat_map(|other| &other.tunneled).chain(&self.state.tunneled);
+            let switched =
+                self.tunnels.update(self.inputs.xds.services(), &client, all.filter(|_| is_publisher).collect());
+            self.state.alternate = &self.state.alternate ^ &switched;
+        }
+        if is_publisher {
             let wanted = others.iter().flat_map(|other| &other.wanted).chain(&self.state.wanted);
-            self.state.ports.assign(wanted.collect(), now);
+            let held = others.iter().flat_map(|other| &other.held).chain(&self.state.held);
+            self.state.ports.assign(wanted.collect(), &held.collect(), now);
         }
         self.state.expire(&peers, now);
         self.retained.store(&self.state);
         self.retained.share(&self.state);
         self.targets.send_replace(self.state.targets(&peers));
 
-        let own = Some(self.state.published(&others)).filter(|own| own.inbound != Inbound::Unknown);
+        let own = Some(self.state.published(&others, listed)).filter(|own| own.inbound != Inbound::Unknown);
         exchange.gossip(records::TOPIC, own.as_ref().map(records::encode).unwrap_or_default());
         networks.clusters.extend(own.map(|own| (self.inputs.cluster.clone(), own)));
-        networks.outbound = self.state.outbound();
+        networks.outbound = self.state.outbound(&self.drained_zones(&topology));
         if *self.networks != networks {
             self.networks = Arc::new(networks);
             self.inputs.catalog.set_networks(self.networks.clone());
@@ -152,14 +183,30 @@ impl Stage {
         self.configure(topology, peers, &envoys);
     }
 
-    fn merge(&mut self, topology: &Topology, envoys: &BTreeMap<u64, Envoy>, others: &[State]) {
-        let acked = Vec::from_iter(envoys.values().filter_map(|envoy| Some((&envoy.role, envoy.acked.as_deref()?))));
-        let listed = topology.cluster(&self.inputs.cluster).into_iter().flat_map(|own| &own.gateways);
-        let listed = listed.filter_map(|gateway| Some(HostPort::parse(gateway, None).ok()?.port)).collect();
+    /// The zones of this cluster that are fully drained for all services.
+    fn drained_zones(&self, topology: &Topology) -> BTreeSet<ZoneName> {
+        let (policy, now) = (self.policy.borrow(), clock::now());
+        let drains = policy
+            .objects
+            .values()
+            .filter_map(|it| if let PolicyObject::Drain(it) = &it.object { Some(&it.spec) } else { None });
+        let drains = Vec::from_iter(drains.filter(|it| {
+            let is_due = it.start_time.is_none_or(|start| start <= now) && it.end_time.is_none_or(|end| now < end);
+            it.services.is_none() && it.percent == 100 && is_due
+        }));
+        let zones = topology.cluster(&self.inputs.cluster).into_iter().flat_map(|own| &own.zones);
+        let localities = zones.filter_map(|zone| topology.locality(&self.inputs.cluster, Some(zone)));
+        localities.filter(|it| drains.iter().any(|drain| drain.scope.contains(it))).filter_map(|it| it.zone).collect()
+    }
+
+    fn merge(&mut self, listed: &[String], envoys: &BTreeMap<u64, Envoy>, others: &[State]) {
+        let acked =
+            Vec::from_iter(envoys.values().filter_map(|it| Some((&it.role, it.zone.as_ref(), it.acked.as_deref()?))));
+        self.state.held = envoys.values().flat_map(|envoy| BTreeMap::clone(&envoy.held)).collect();
         let objects = self.inputs.objects.borrow().clone();
         let exists =
             |name: &str| !objects.synced || name.parse().is_ok_and(|name| objects.gateways.contains_key(&name));
-        self.state.merge(&acked, others, &listed, exists);
+        self.state.merge(&acked, others, listed, exists);
     }
 
     fn other_clusters(&mut self, topology: &Topology) -> Networks {
@@ -182,11 +229,21 @@ impl Stage {
         peers: &[ClusterName],
     ) -> BTreeSet<Destination> {
         let (wanted, mut found) = (self.wanted.borrow_and_update(), BTreeSet::new());
+        let mut routed: BTreeMap<ServicePort, Vec<ServicePort>> = BTreeMap::new();
+        for (backend, service, port) in self.inputs.xds.services().backends() {
+            let [first, last] = [u16::MIN, u16::MAX].map(|port| ServicePort { service: service.clone(), port });
+            let dialed =
+                wanted.range(first..=last).map(|(it, _)| it).filter(|it| port.is_none_or(|port| it.port == port));
+            routed.entry(backend).or_default().extend(dialed.cloned());
+        }
         for peer in peers.iter().filter_map(|name| topology.cluster(name)).filter(|_| self.state.has_envoys()) {
             let admitted = &networks.clusters[&peer.name].admitted;
             let ports =
                 wanted.iter().filter(|(port, regions)| regions.contains(&peer.region) && admitted.contains(port));
-            found.extend(ports.map(|(port, _)| Destination { cluster: peer.name.clone(), port: port.clone() }));
+            for (port, _) in ports {
+                let dialed = routed.get(port).into_iter().flatten().map(Some).chain([None]);
+                found.extend(dialed.map(|dialed| networks.destination(&peer.name, port, dialed)));
+            }
         }
         found
     }
@@ -202,13 +259,16 @@ impl Stage {
             return;
         };
         let services = self.services.get_or_insert_with(|| Services::new(&self.inputs));
-        let Some(mut inbound) = services.exported() else { return };
+        let Some(mut inbound) = services.exported(self.networks.clusters.values().flat_map(|it| &it.routed)) else {
+            return;
+        };
         if topology.cluster(&client.cluster).is_none_or(|own| own.gateways.is_empty()) {
             inbound.clear();
         }
         let has_proxy = envoys.iter().any(|(_, spec, _)| spec.proxy_port.is_some());
         let proxied = has_proxy.then(|| services.proxied(&client)).flatten();
-        let plan = NetworkPlan { topology, peers, inbound, outbound: self.state.ports.destinations.clone(), proxied };
+        let (outbound, stalls) = (self.state.ports.destinations.clone(), self.state.stalls());
+        let plan = NetworkPlan { topology, cluster: client.cluster, stalls, peers, inbound, outbound, proxied };
         let current = self.sent.take().filter(|(sent, _)| *sent == plan).map(|(_, stream)| stream);
         for (_, spec, envoy) in envoys.iter().filter(|(stream, ..)| Some(*stream) > current) {
             envoy.send(plan.resources(spec));

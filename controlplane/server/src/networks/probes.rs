@@ -18,6 +18,7 @@ use tokio::time::{sleep, timeout};
 const INTERVAL: Duration = Duration::from_millis(500);
 const TIMEOUT: Duration = Duration::from_secs(1);
 const SUCCESS: &[u8] = b"HTTP/1.1 200";
+const GATEWAY_TIMEOUT: &[u8] = b"HTTP/1.1 504";
 
 /// An Envoy, and the cluster to reach through it.
 pub(super) type Target = (IpAddr, Option<ClusterName>);
@@ -27,6 +28,8 @@ pub(super) enum Answer {
     Ok,
     /// The connection or the request was refused.
     Refused,
+    /// The Envoy's open connection to the other gateway did not answer.
+    Stalled,
     Silent,
 }
 
@@ -54,10 +57,11 @@ async fn probe(net: &dyn Net, (address, peer): &Target) -> Answer {
             (net.dial(&SocketAddr::new(*address, HEALTH_PORT).to_string()).await?, [0; SUCCESS.len()]);
         stream.write_all(format!("GET {path} HTTP/1.1\r\nhost: probe\r\nconnection: close\r\n\r\n").as_bytes()).await?;
         stream.read_exact(&mut status).await?;
-        io::Result::Ok(status == SUCCESS)
+        io::Result::Ok(status)
     };
     match timeout(TIMEOUT, request).await {
-        Ok(Ok(true)) => Answer::Ok,
+        Ok(Ok(status)) if status == SUCCESS => Answer::Ok,
+        Ok(Ok(status)) if status == GATEWAY_TIMEOUT => Answer::Stalled,
         Ok(_) => Answer::Refused,
         Err(_) => Answer::Silent,
     }

@@ -1,9 +1,10 @@
-//! The gossip records of a cluster's gateways: one for each admitted service, with its ports, and a summary. Pure.
+//! The gossip records of a cluster's gateways: one for each admitted service with its ports, one for each service's host
+//! names and for each routed backend, and a summary. Pure.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use portolan_core::networks::Gateways;
+use portolan_core::networks::{Gateways, parse_port};
 use portolan_federation::exchange::Entries;
 use portolan_topology::names::{ServiceId, ServicePort};
 use serde_json::json;
@@ -11,12 +12,21 @@ use serde_json::json;
 pub(super) const TOPIC: &str = "gateways";
 /// It sorts after every service, so other clusters have the services before it tells them to use no others.
 const SUMMARY: &str = "~summary";
+const HOSTNAMES: &str = "~hostnames/";
+const ROUTED: &str = "~routed/";
 
 pub(super) fn encode(gateways: &Gateways) -> Entries {
     let mut services: BTreeMap<&ServiceId, Vec<u16>> = BTreeMap::new();
     gateways.admitted.iter().for_each(|it| services.entry(&it.service).or_default().push(it.port));
     let records = services.into_iter().map(|(service, ports)| (service.to_string(), json!(ports)));
-    records.chain([(SUMMARY.to_owned(), json!(gateways))]).map(|(key, value)| (key, value.to_string().into())).collect()
+    let hostnames = gateways.hostnames.iter().map(|(service, names)| (format!("{HOSTNAMES}{service}"), json!(names)));
+    let routed = gateways.routed.iter().map(|(backend, dialed)| (format!("{ROUTED}{backend}@{dialed}"), json!(true)));
+    records
+        .chain(hostnames)
+        .chain(routed)
+        .chain([(SUMMARY.to_owned(), json!(gateways))])
+        .map(|(key, value)| (key, value.to_string().into()))
+        .collect()
 }
 
 pub(super) fn decode(entries: &Entries) -> Option<Gateways> {
@@ -24,7 +34,16 @@ pub(super) fn decode(entries: &Entries) -> Option<Gateways> {
         let (service, ports): (ServiceId, Vec<u16>) = (key.parse().ok()?, serde_json::from_slice(ports).ok()?);
         Some(ports.into_iter().map(move |port| ServicePort { service: service.clone(), port }))
     });
+    let hostnames = entries.iter().filter_map(|(key, names)| {
+        Some((key.strip_prefix(HOSTNAMES)?.parse().ok()?, serde_json::from_slice(names).ok()?))
+    });
+    let routed = entries.keys().filter_map(|key| {
+        let (backend, dialed) = key.strip_prefix(ROUTED)?.split_once('@')?;
+        parse_port(backend).zip(parse_port(dialed))
+    });
     Some(Gateways {
+        hostnames: hostnames.collect(),
+        routed: routed.collect(),
         admitted: Arc::new(admitted.flatten().collect()),
         ..serde_json::from_slice(entries.get(SUMMARY)?).ok()?
     })

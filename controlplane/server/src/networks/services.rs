@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use portolan_core::catalog::details::Details;
 use portolan_core::catalog::exports::Exports;
 use portolan_core::catalog::model::PolicyIndex;
 use portolan_core::catalog::served::NameScope;
@@ -15,9 +16,9 @@ use portolan_topology::changes::put;
 use portolan_topology::names::{ClusterName, Locality, ServiceId, ServicePort};
 use portolan_topology::policy::EffectivePolicy;
 use portolan_topology::policy::model::PolicySet;
-use portolan_topology::service::Port;
+use portolan_topology::service::{EndpointsByZone, LocalService, Port};
 use portolan_xds::resources::cache::ResourceCache;
-use portolan_xds::resources::gateway::network::{Proxied, WatchedRoutes};
+use portolan_xds::resources::gateway::network::{Inbound, Pods, Proxied, WatchedRoutes};
 use tokio::sync::watch;
 
 use super::Inputs;
@@ -32,12 +33,22 @@ pub(super) struct Services {
     routes: WatchedRoutes,
     synced: bool,
     local: BTreeMap<ServiceId, Vec<Port>>,
+    /// See [`Pods::ports`].
+    pod_ports: BTreeMap<ServiceId, BTreeMap<u16, u16>>,
+    details: watch::Receiver<Arc<Details>>,
     remote: BTreeMap<(ClusterName, ServiceId), Vec<Port>>,
 }
 
 /// Replaces the ports of `key`, and returns whether they changed.
 fn set<K: Ord>(all: &mut BTreeMap<K, Vec<Port>>, key: K, ports: Option<&Vec<Port>>) -> bool {
     put(all, key, ports.cloned()).as_ref() != ports
+}
+
+fn pod_ports(service: &LocalService) -> BTreeMap<u16, u16> {
+    let first = |zones: &EndpointsByZone| Some(zones.iter().find_map(|(_, listed)| listed.first())?.address.port());
+    let ports =
+        service.ports.iter().filter_map(|port| Some((port.number, first(service.endpoints.get(&port.number)?)?)));
+    ports.filter(|(_, own)| service.ports.iter().all(|port| port.number != *own)).collect()
 }
 
 impl Services {
@@ -53,6 +64,8 @@ impl Services {
             routes: WatchedRoutes::default(),
             synced: false,
             local: BTreeMap::new(),
+            pod_ports: BTreeMap::new(),
+            details: inputs.details.clone(),
             remote: BTreeMap::new(),
         };
         services.read_ports();
@@ -64,6 +77,7 @@ impl Services {
         while !self.read_ports() {
             tokio::select! {
                 () = self.local_changes.next() => {}
+                () = changed(&mut self.details) => return,
                 () = self.remote_changes.next() => {}
                 () = changed(&mut self.exports) => return,
                 () = changed(&mut self.policy) => return,
@@ -81,6 +95,8 @@ impl Services {
             let all = || self.local.keys().chain(local.services.keys()).cloned().collect();
             for id in changed.keys().cloned().unwrap_or_else(all) {
                 any |= set(&mut self.local, id.clone(), local.services.get(&id).map(|it| &it.ports));
+                let ports = local.services.get(&id).map(|it| pod_ports(it)).filter(|ports| !ports.is_empty());
+                any |= put(&mut self.pod_ports, id, ports.clone()) != ports;
             }
         });
         self.remote_changes.read(|remote, changed| {
@@ -113,15 +129,22 @@ impl Services {
         move |service, port| index.relevant(&set, &[service]).effective(service, port.name.as_deref(), now).base
     }
 
-    /// The exported ports, with their hash headers. `None` until all are known, because Envoys may have more.
-    pub(super) fn exported(&self) -> Option<BTreeMap<ServicePort, Option<String>>> {
+    /// The exported ports, and those of them that are `routed`. `None` until all are known, because Envoys may have more.
+    pub(super) fn exported<'a>(&self, routed: impl Iterator<Item = &'a (ServicePort, ServicePort)>) -> Option<Inbound> {
         let (exports, policy_of) = (self.exports.borrow().clone(), self.policies());
         let exported = self.local.iter().filter(|(id, _)| exports.contains(id));
         let ports = exported.flat_map(|(id, ports)| ports.iter().map(move |port| (id, port)));
-        let entries = ports.map(|(id, port)| {
-            (ServicePort { service: id.clone(), port: port.number }, policy_of(id, port).hash_header)
-        });
-        (self.synced && exports.synced).then(|| entries.collect())
+        let mut all = Inbound::from_iter(ports.map(|(id, port)| {
+            ((ServicePort { service: id.clone(), port: port.number }, None), policy_of(id, port).hash_header)
+        }));
+        for (backend, dialed) in routed {
+            let Some(own) = all.get(&(backend.clone(), None)).cloned() else { continue };
+            let named =
+                self.local.get(&dialed.service).and_then(|ports| ports.iter().find(|it| it.number == dialed.port));
+            let port = named.cloned().unwrap_or(Port { name: None, number: dialed.port });
+            all.insert((backend.clone(), Some(dialed.clone())), own.or(policy_of(&dialed.service, &port).hash_header));
+        }
+        (self.synced && exports.synced).then_some(all)
     }
 
     /// The names that the forward proxy serves to `client`.
@@ -136,6 +159,13 @@ impl Services {
         let local = self.local.iter().map(|(id, ports)| (id, NameScope::Cluster, ports.iter().collect()));
         let all =
             Vec::from_iter(federated.into_iter().map(|(id, ports)| (id, NameScope::Federation, ports)).chain(local));
-        self.routes.update(&self.cache, client, &all, &self.policies())
+        let mut pods: BTreeMap<ServiceId, Pods> = BTreeMap::new();
+        for (id, ports) in &self.pod_ports {
+            pods.entry(id.clone()).or_default().ports.clone_from(ports);
+        }
+        for (id, details) in &self.details.borrow().services {
+            pods.entry(id.clone()).or_default().hostnames.extend(details.hosts.iter().map(|(name, _)| name.clone()));
+        }
+        self.routes.update(&self.cache, client, &all, &pods, &self.policies())
     }
 }

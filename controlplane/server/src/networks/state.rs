@@ -12,11 +12,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use portolan_core::networks::{Destination, Gateways, Inbound};
-use portolan_topology::names::{ClusterName, ServicePort};
+use portolan_topology::address::HostPort;
+use portolan_topology::names::{ClusterName, ServicePort, ZoneName};
 use portolan_topology::topology::Cluster;
-use portolan_xds::resources::gateway::envoys::{Carried, Role};
+use portolan_xds::resources::gateway::envoys::{Carried, Hostnames, Role};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::ports::Ports;
 use super::probes::{Answer, Target};
@@ -36,9 +38,17 @@ pub(super) struct State {
     pub(super) ports: Ports,
     /// The destinations that this replica's plans need.
     pub(super) wanted: BTreeSet<Destination>,
+    /// The ports that its connected Envoys came with.
+    pub(super) held: BTreeSet<(u16, Destination)>,
+    /// The assignments through which its connected Envoys forward tunnels.
+    pub(super) tunneled: BTreeSet<String>,
+    /// See [`Gateways::alternate`].
+    pub(super) alternate: BTreeSet<ServicePort>,
+    /// This cluster's `gateways` in the topology, when its network gateway was last known to be there.
+    confirmed: Vec<String>,
     /// The Envoys of the network gateway.
     envoys: BTreeMap<IpAddr, Envoy>,
-    /// By name, the Gateways that listen on a port of the topology's `gateways`.
+    /// By name, the Gateways that may be behind the topology's `gateways`.
     gateways: BTreeMap<String, Acked>,
     /// The other clusters that were last known to have a network gateway, each with its `gateways` in the topology.
     managed: BTreeMap<ClusterName, Vec<String>>,
@@ -50,7 +60,13 @@ struct Acked {
     /// Whether this comes from an open stream to the replica that holds it.
     connected: bool,
     admitted: BTreeSet<ServicePort>,
+    hostnames: Hostnames,
     outbound: BTreeSet<u16>,
+    /// The `gateways` for which a Gateway's `admitted` holds. 0.1.2 stored none.
+    listed: Option<Vec<String>>,
+    /// Whether a Gateway listens at one of those addresses, and not only on their port.
+    at_address: bool,
+    zone: Option<ZoneName>,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -62,6 +78,12 @@ struct Envoy {
     paths: BTreeMap<ClusterName, Health>,
     #[serde(skip)]
     gone_since: Option<Instant>,
+    /// How often its open connections to each cluster have stopped answering.
+    #[serde(skip)]
+    stalls: BTreeMap<ClusterName, u32>,
+    /// For each cluster, the hash of its `gateways`, and the consecutive probes that have reached it since they changed.
+    #[serde(skip)]
+    found_at: BTreeMap<ClusterName, (u64, u32)>,
 }
 
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
@@ -105,18 +127,29 @@ fn common<'a>(all: impl IntoIterator<Item = &'a Acked>) -> BTreeSet<ServicePort>
     all.into_iter().map(|it| it.admitted.clone()).reduce(|a, b| &a & &b).unwrap_or_default()
 }
 
+fn union<'a>(all: impl IntoIterator<Item = &'a Hostnames>) -> Hostnames {
+    let mut found = Hostnames::new();
+    for (service, names) in all.into_iter().flatten() {
+        found.entry(service.clone()).or_default().extend(names.iter().cloned());
+    }
+    found
+}
+
 impl State {
-    /// Takes the ACKs of the `streams` to this replica, oldest first, and what the `others` share. `listed` are the ports
-    /// of this cluster's `gateways` in the topology, and `exists` says whether a Gateway does.
+    /// Takes the ACKs of the `streams` to this replica, oldest first, and what the `others` share. `listed` are this
+    /// cluster's `gateways` in the topology, and `exists` says whether a Gateway does.
     pub(super) fn merge(
         &mut self,
-        streams: &[(&Role, &Carried)],
+        streams: &[(&Role, Option<&ZoneName>, &Carried)],
         others: &[Self],
-        listed: &BTreeSet<u16>,
+        listed: &[String],
         exists: impl Fn(&str) -> bool,
     ) {
         for other in others {
             self.ports.adopt(&other.ports);
+            if other.confirmed == listed {
+                self.confirmed.clone_from(&other.confirmed);
+            }
             for (cluster, addresses) in &other.managed {
                 self.managed.entry(cluster.clone()).or_insert_with(|| addresses.clone());
             }
@@ -130,14 +163,28 @@ impl State {
         }
         let all = self.envoys.values_mut().map(|envoy| &mut envoy.acked).chain(self.gateways.values_mut());
         all.for_each(|acked| acked.connected = false);
-        for (role, Carried { inbound, outbound }) in streams {
-            let ports = Vec::from_iter(
-                inbound.iter().filter(|(port, _)| matches!(role, Role::Network(_)) || listed.contains(port)),
-            );
-            let admitted = ports.iter().flat_map(|(_, admitted)| admitted.iter().cloned()).collect();
-            let mut acked = Acked { connected: true, admitted, outbound: outbound.clone() };
+        let addresses = Vec::from_iter(listed.iter().filter_map(|gateway| HostPort::parse(gateway, None).ok()));
+        let is_listed =
+            |ip: &IpAddr, port: u16| addresses.iter().any(|it| it.port == port && it.host.parse() == Ok(*ip));
+        for (role, zone, Carried { inbound, hostnames, outbound, addresses: own }) in streams {
+            let is_called = |port: u16| matches!(role, Role::Network(_)) || addresses.iter().any(|it| it.port == port);
+            let ports = Vec::from_iter(inbound.iter().filter(|(port, _)| is_called(**port)));
+            let mut acked = Acked {
+                connected: true,
+                admitted: ports.iter().flat_map(|(_, admitted)| admitted.iter().cloned()).collect(),
+                hostnames: union(ports.iter().filter_map(|(port, _)| hostnames.get(port))),
+                outbound: outbound.clone(),
+                listed: Some(listed.to_vec()),
+                at_address: ports.iter().any(|(port, _)| own.iter().any(|ip| is_listed(ip, **port))),
+                zone: zone.cloned(),
+            };
             match role {
-                Role::Network(spec) => self.envoys.entry(spec.address).or_default().acked = acked,
+                Role::Network(spec) => {
+                    if is_listed(&spec.address, spec.inbound_port) {
+                        self.confirmed = listed.to_vec();
+                    }
+                    self.envoys.entry(spec.address).or_default().acked = acked;
+                }
                 Role::Gateway(name) if ports.is_empty() => drop(self.gateways.remove(&name.to_string())),
                 Role::Gateway(name) => {
                     let known = self.gateways.entry(name.to_string()).or_default();
@@ -146,7 +193,24 @@ impl State {
                 }
             }
         }
-        self.gateways.retain(|name, _| exists(name));
+        self.gateways.retain(|name, it| exists(name) && it.listed.get_or_insert_with(|| listed.to_vec()) == listed);
+    }
+
+    /// Takes what the `others` have found at the `gateways` of the cluster `own`, and the addresses of its `peers`.
+    pub(super) fn locate<'a>(
+        &mut self,
+        own: &Cluster,
+        peers: &[&Cluster],
+        mut others: impl Iterator<Item = &'a Gateways>,
+    ) {
+        let hash = |cluster: &Cluster| xxh3_64(cluster.gateways.join(" ").as_bytes());
+        if others.any(|other| other.found_at.get(&own.name) == Some(&hash(own))) {
+            self.confirmed.clone_from(&own.gateways);
+        }
+        for Envoy { found_at, .. } in self.envoys.values_mut() {
+            let kept = |peer: &Cluster| found_at.get(&peer.name).copied().filter(|(at, _)| *at == hash(peer));
+            *found_at = peers.iter().map(|peer| (peer.name.clone(), kept(peer).unwrap_or((hash(peer), 0)))).collect();
+        }
     }
 
     /// Forgets Envoys that are gone, and paths to clusters that are not among `peers`.
@@ -169,8 +233,19 @@ impl State {
         let Some(envoy) = self.envoys.get_mut(&address) else { return false };
         // An Envoy that refuses is draining or has stopped.
         let failures = if peer.is_none() && answer == Answer::Refused { 1 } else { FAILURES };
+        let stalled = peer.clone().filter(|_| answer == Answer::Stalled);
+        let is_stalled = stalled.map(|peer| *envoy.stalls.entry(peer).or_default() += 1).is_some();
+        let is_found = peer.as_ref().and_then(|peer| envoy.found_at.get_mut(peer)).is_some_and(|(_, streak)| {
+            *streak = if answer == Answer::Ok { streak.saturating_add(1) } else { 0 };
+            *streak == SUCCESSES
+        });
         let health = peer.map_or(&mut envoy.health, |peer| envoy.paths.entry(peer).or_default());
-        health.record(answer == Answer::Ok, failures)
+        health.record(answer == Answer::Ok, failures) | is_stalled | is_found
+    }
+
+    pub(super) fn stalls(&self) -> BTreeMap<(IpAddr, ClusterName), u32> {
+        let all = self.envoys.iter().flat_map(|(address, envoy)| envoy.stalls.iter().map(move |it| (address, it)));
+        all.map(|(address, (peer, stalls))| ((*address, peer.clone()), *stalls)).collect()
     }
 
     pub(super) fn has_envoys(&self) -> bool {
@@ -198,25 +273,48 @@ impl State {
     }
 
     /// What this cluster publishes. `others` may have further Envoys of the same Gateways.
-    pub(super) fn published(&self, others: &[Self]) -> Gateways {
-        let (inbound, admitted) = if !self.gateways.is_empty() {
+    ///
+    /// A load balancer may be in front of either kind of gateway. So a Gateway on a `listed` port counts until the network
+    /// gateway is known to be there.
+    pub(super) fn published(&self, others: &[Self], listed: &[String]) -> Gateways {
+        let any_is_up = self.envoys.values().any(|envoy| envoy.health.up);
+        let at_address = self.gateways.values().any(|it| it.at_address);
+        let is_confirmed = self.confirmed == listed && if at_address { any_is_up } else { self.has_envoys() };
+        let gateways = self.gateways.iter().filter(|(_, it)| it.at_address == at_address && !is_confirmed);
+        let mut hostnames = union(gateways.clone().map(|(_, it)| &it.hostnames));
+        hostnames.retain(|_, names| !names.contains("*"));
+        let (inbound, admitted) = if !self.gateways.is_empty() && !is_confirmed {
             let theirs =
                 |name| others.iter().filter_map(move |it| it.gateways.get::<String>(name)).filter(|it| it.connected);
-            (Inbound::Routes, self.gateways.iter().flat_map(|(name, own)| common(theirs(name).chain([own]))).collect())
+            (Inbound::Routes, gateways.flat_map(|(name, own)| common(theirs(name).chain([own]))).collect())
         } else if self.has_envoys() {
-            let any_is_up = self.envoys.values().any(|envoy| envoy.health.up);
             (Inbound::Managed, common(self.envoys.values().filter(|it| it.health.up == any_is_up).map(|it| &it.acked)))
         } else {
             (Inbound::Unknown, BTreeSet::new())
         };
         let reaches = self.envoys.values().flat_map(|envoy| envoy.paths.keys().filter(|it| envoy.reaches(it)));
-        Gateways { inbound, admitted: Arc::new(admitted), reaches: reaches.cloned().collect() }
+        let found =
+            self.envoys.values().flat_map(|envoy| &envoy.found_at).filter(|(_, (_, streak))| *streak >= SUCCESSES);
+        let wanted = others.iter().flat_map(|other| &other.wanted).chain(&self.wanted);
+        Gateways {
+            inbound,
+            has_unconfirmed: inbound == Inbound::Routes && any_is_up,
+            reaches: reaches.cloned().collect(),
+            found_at: found.map(|(peer, (at, _))| (peer.clone(), *at)).collect(),
+            admitted: Arc::new(admitted),
+            hostnames,
+            routed: wanted.filter_map(|it| Some((it.port.clone(), it.dialed.clone()?))).collect(),
+            inherits: inbound == Inbound::Managed,
+            alternate: self.alternate.clone(),
+        }
     }
 
     /// For each destination, the Envoys that reach it. If none does, those that answer, or else all that have its port.
-    pub(super) fn outbound(&self) -> BTreeMap<Destination, Vec<SocketAddr>> {
+    /// Among those, the Envoys of `drained` zones come last.
+    pub(super) fn outbound(&self, drained: &BTreeSet<ZoneName>) -> BTreeMap<Destination, Vec<SocketAddr>> {
         let addresses = |(port, destination): (&u16, &Destination)| {
-            let rank = |envoy: &Envoy| (envoy.reaches(&destination.cluster), envoy.health.up);
+            let is_drained = |envoy: &Envoy| envoy.acked.zone.as_ref().is_some_and(|zone| drained.contains(zone));
+            let rank = |envoy: &Envoy| (envoy.reaches(&destination.cluster), envoy.health.up, !is_drained(envoy));
             let listening = self.envoys.iter().filter(|(_, envoy)| envoy.acked.outbound.contains(port));
             let best = listening.clone().map(|(_, envoy)| rank(envoy)).max()?;
             let chosen = listening.filter(|(_, envoy)| rank(envoy) == best);

@@ -262,11 +262,13 @@ impl Pipeline {
             cluster: cluster.clone(),
             topology: topology.clone(),
             local: source.services.clone(),
+            details: source.details.clone(),
             exports: exports.clone(),
             objects: source.gateways.clone(),
             catalog: catalog.clone(),
             federation: federation.clone(),
             xds: xds.clone(),
+            tunneled: loads.tunneled(),
         };
         let _networks_task = networks::start(networks, net, disk);
         let drain_meter = Arc::new(DrainMeter::new(xds.subscribers().clone()));
@@ -337,6 +339,7 @@ impl Pipeline {
             remote: self.federation.remote_state().snapshots(),
             exports: self.policy.exports.clone(),
             gateways: self.gateways.statuses(),
+            gateway_objects: self.inputs.source.gateways.clone(),
             forbidden: self.forbidden.clone(),
             policy: self.policy.clone(),
         };

@@ -12,6 +12,7 @@ use std::time::Duration;
 use futures::future::{OptionFuture, join_all};
 use portolan_core::catalog::model::{Answers, Served};
 use portolan_core::catalog::served::{Catalog, Query};
+use portolan_core::catalog::served::{NameScope, PortRef};
 use portolan_core::gateway::accepted::{Accepted, AcceptedRoutes};
 use portolan_core::gateway::backend_tls::BackendTls;
 use portolan_core::gateway::conditions::Statuses;
@@ -26,7 +27,7 @@ use portolan_core::retained::Retained;
 use portolan_core::tasks::changed;
 use portolan_core::tasks::{self, Tasks};
 use portolan_federation::tls::check_pair;
-use portolan_topology::names::{ClusterName, Locality};
+use portolan_topology::names::{ClusterName, Locality, ServiceId};
 use portolan_topology::policy::EffectivePolicy;
 use portolan_topology::topology::Topology;
 use tokio::sync::{Notify, watch};
@@ -88,10 +89,11 @@ async fn run(mut inputs: Planner, statuses: watch::Sender<Arc<Statuses>>) {
     let mut withheld = true;
     loop {
         let topology = inputs.topology.borrow_and_update().clone();
-        let objects = inputs.objects.borrow_and_update().clone();
+        let mut objects = inputs.objects.borrow_and_update().clone();
         retained.iter_mut().flat_map(Retained::others).for_each(|theirs| stage.accepted.restore(&theirs));
         // Wait for the first complete listing, because a partial one could delete resources that Envoys hold.
         if let Some(client) = topology.locality(&inputs.cluster, None).filter(|_| objects.synced) {
+            stage.resolve_ports(&mut objects, inputs.catalog.as_ref(), &client);
             let mut planned = stage.plan(&objects, inputs.catalog.as_ref(), &client);
             if !withheld && stage.wait_for_new_backends().await {
                 planned = stage.plan(&objects, inputs.catalog.as_ref(), &client);
@@ -131,6 +133,8 @@ struct Stage {
     seen: BTreeMap<ObjectName, Arc<Certificate>>,
     accepted: Accepted,
     backends: BTreeMap<Backend, Followed>,
+    /// The ports that BackendTLSPolicies name and no local Service has.
+    named_ports: BTreeMap<Backend, Followed>,
     /// The catalog watches of the backends that the last plan added.
     new_backends: Vec<Answers>,
     client: Option<Locality>,
@@ -190,7 +194,7 @@ impl Followed {
         let slot = catalog.answers(Query { service, port, scope, client: client.clone() });
         let (mut follower, news) = (slot.clone(), news.clone());
         // Read the baseline before spawning, so that a change before the task first runs still triggers planning.
-        let look = |served: &Served| (known(served), policy(served));
+        let look = |served: &Served| (known(served), policy(served), number(served));
         let mut before = look(&follower.latest());
         let follower = Tasks::current().spawn_finite("gateway backend watch", async move {
             loop {
@@ -206,6 +210,10 @@ impl Followed {
     }
 }
 
+fn number(served: &Served) -> Option<u16> {
+    if let Served::Present(service) = served { Some(service.port) } else { None }
+}
+
 fn known(served: &Served) -> Known {
     match served {
         Served::NotYet => Known::NotYet,
@@ -216,6 +224,18 @@ fn known(served: &Served) -> Known {
 }
 
 impl Stage {
+    /// Finds the ports of BackendTLSPolicies in other clusters. Until then, a policy covers all ports of its service.
+    fn resolve_ports(&mut self, objects: &mut Arc<Snapshot>, catalog: &dyn Catalog, client: &Locality) {
+        let mut before = std::mem::take(&mut self.named_ports);
+        Snapshot::resolve_other_ports(objects, |service, name| {
+            let service = ServiceId::new(&*service.name, &*service.namespace).ok()?;
+            let backend = Backend { service, port: PortRef::Name(name.to_owned()), scope: NameScope::Federation };
+            let follow =
+                || before.remove(&backend).unwrap_or_else(|| Followed::new(catalog, &backend, client, &self.news));
+            number(&self.named_ports.entry(backend.clone()).or_insert_with(follow).slot.clone().latest())
+        });
+    }
+
     fn plan(&mut self, objects: &Snapshot, catalog: &dyn Catalog, client: &Locality) -> Planned {
         self.look_at_certificates(objects);
         self.new_backends.clear();
@@ -301,7 +321,7 @@ impl Stage {
 
 #[cfg(test)]
 mod tests {
-    use portolan_core::catalog::served::{NameScope, PortRef, Served, ServedService};
+    use portolan_core::catalog::served::{Served, ServedService};
     use portolan_core::fixtures::{FakeCatalog, place, served, topology};
     use portolan_kube::fixtures::{GATEWAY, objects, snapshot};
 

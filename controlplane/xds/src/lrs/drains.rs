@@ -10,7 +10,7 @@ use envoy_types::pb::envoy::config::core::v3::Node;
 use parking_lot::Mutex;
 use portolan_core::catalog::served::NameScope;
 use portolan_core::measurement::{MAX_AGE, Measurement, Subject, WINDOW};
-use portolan_core::networks::{ADDRESS_KEY, behind_gateways};
+use portolan_core::networks::{ADDRESS_KEY, Networks, behind_gateways};
 use portolan_topology::names::{ClusterName, Locality};
 use portolan_topology::policy::Scope;
 use portolan_topology::topology::Topology;
@@ -62,7 +62,8 @@ struct Tally {
     earlier: VecDeque<(Instant, [f64; 2])>,
     calling: Callers,
     open: Callers,
-    /// The clusters on other networks that have a zone in the scope. Their gateways choose the zone of a call.
+    /// The clusters on other networks that have a zone in the scope. Their gateways choose the zone of a call, and do
+    /// not know what a route's backend inherits.
     gateways: BTreeSet<ClusterName>,
     /// Who calls a route's backend there that the drain does not name. The gateways neither move nor count those calls.
     unnamed: Callers,
@@ -128,6 +129,7 @@ impl DrainMeter {
         &self,
         topology: &Topology,
         cluster: &ClusterName,
+        networks: &Networks,
         subjects: BTreeMap<String, Subject>,
         reporters: &BTreeSet<u64>,
         leads_to: impl Fn(&Target, &Scope) -> bool,
@@ -152,6 +154,7 @@ impl DrainMeter {
         tallies.retain(|key, _| subjects.contains_key(key));
         for (key, subject) in subjects {
             let zones = behind_gateways(topology, cluster)
+                .filter(|it| !networks.clusters.get(&it.name).is_some_and(|it| it.inherits))
                 .flat_map(|it| it.zones.iter().filter_map(|zone| topology.locality(&it.name, Some(zone))));
             let remote = zones.filter(|zone| subject.scope.contains(zone)).map(|zone| zone.cluster).collect();
             let (sequence, calls, earlier, calling, open, gateways, unnamed, left) = Default::default();
@@ -211,6 +214,9 @@ impl Tally {
             let (findings, why) = match target(name) {
                 Some(Target { host: Some(_), .. }) => (&mut found.bound, "it names one pod"),
                 Some(it) if it.name.scope == NameScope::Cluster => (&mut found.bound, "it cannot leave the cluster"),
+                Some(Target { is_unmatched: true, .. }) => {
+                    (&mut found.calling, "no gateway's route matches the name that it dials")
+                }
                 _ => (&mut found.calling, "it has not moved yet, or has no other usable endpoints"),
             };
             findings.add(format!("{client} in {cluster} calls {name} ({why})"));

@@ -18,6 +18,7 @@ use parking_lot::{Mutex, MutexGuard};
 use portolan_topology::names::{ClusterName, Locality, ServiceId, ServicePort};
 use portolan_topology::topology::Topology;
 use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::feed::{Caller, Input};
@@ -189,6 +190,8 @@ pub struct LoadStore {
     reports: AtomicU64,
     dropped: AtomicU64,
     invalid: AtomicU64,
+    /// The assignments through which a network gateway has forwarded a tunnel, and when it last had one open.
+    tunneled: watch::Sender<BTreeMap<String, Instant>>,
 }
 
 // `UnwindSafe` is part of the public API. `Charge` prevents the auto impl, but only releases its bytes on drop.
@@ -248,11 +251,32 @@ impl Default for LoadStore {
             reports: AtomicU64::default(),
             dropped: AtomicU64::default(),
             invalid: AtomicU64::default(),
+            tunneled: watch::Sender::default(),
         }
     }
 }
 
 impl LoadStore {
+    /// See [`Tunnels`](crate::resources::gateway::network::Tunnels). It is marked as changed when an entry is added.
+    #[doc(hidden)]
+    pub fn tunneled(&self) -> watch::Receiver<BTreeMap<String, Instant>> {
+        self.tunneled.subscribe()
+    }
+
+    /// Envoy counts a tunnel as one open HTTP/1.1 request.
+    fn note_tunnels(&self, Calls { name, dialed, forwarded, reports, .. }: &Calls) {
+        if *forwarded && name.http1 && reports.iter().any(|(_, it)| it.in_progress >= it.issued.max(1)) {
+            let assignment = dialed.as_ref().map_or(name.to_string(), |dialed| format!("{name}@{dialed}"));
+            self.tunneled.send_if_modified(|all| {
+                let is_new = all.insert(assignment, Instant::now()).is_none_or(|at| at.elapsed() >= WINDOW);
+                if is_new {
+                    all.retain(|_, at| at.elapsed() < 6 * WINDOW);
+                }
+                is_new
+            });
+        }
+    }
+
     /// Everything reported within the last window.
     #[must_use]
     pub fn snapshot(&self) -> LoadSnapshot {
@@ -388,7 +412,7 @@ impl Reporter {
     pub fn report(&mut self, reports: impl IntoIterator<Item = (LoadKey, Report, Duration)>) {
         // The caller's iterator may read the store, so it must not run under the lock.
         let reports =
-            Vec::from_iter(reports.into_iter().map(|(key, report, interval)| ((key, None), report, interval)));
+            Vec::from_iter(reports.into_iter().map(|(key, report, interval)| ((key, None), report, interval, true)));
         let store = self.store.clone();
         self.record(&mut store.state.lock(), reports);
     }
@@ -399,28 +423,32 @@ impl Reporter {
         let calls = request.as_deref().unwrap_or_default();
         let counted = self.caller.as_mut().map(|caller| (caller.count(source, topology, calls), caller));
         let store = self.store.clone();
+        calls.iter().for_each(|calls| store.note_tunnels(calls));
         let state = &mut *store.state.lock();
         if let Some((counted, caller)) = counted {
             caller.report(&mut state.input, source, counted);
         }
         if let Some(request) = request {
-            let reports = request.into_iter().flat_map(|Calls { reports, interval, dialed, .. }| {
-                let dialed = dialed.map(|it| it.service);
-                reports.into_iter().map(move |(key, report)| ((key, dialed.clone()), report, interval))
+            let has_gateways = topology.cluster(&source.cluster).is_some_and(|it| !it.gateways.is_empty());
+            let reports = request.into_iter().flat_map(|Calls { reports, interval, dialed, forwarded, .. }| {
+                // The cluster of their callers has counted forwarded calls.
+                let (dialed, is_own) = (dialed.map(|it| it.service), !(forwarded && has_gateways));
+                reports.into_iter().map(move |(key, report)| ((key, dialed.clone()), report, interval, is_own))
             });
             self.record(state, reports);
         }
     }
 
-    /// Adds `reports` to their series, and replaces this client's counts of open requests.
-    fn record(&mut self, state: &mut State, reports: impl IntoIterator<Item = (SeriesKey, Report, Duration)>) {
+    /// Adds `reports` to their series, and replaces this client's counts of open requests. The last field says whether the
+    /// metrics of calls count them.
+    fn record(&mut self, state: &mut State, reports: impl IntoIterator<Item = (SeriesKey, Report, Duration, bool)>) {
         let (store, now) = (&self.store, self.store.now());
         for (key, open) in std::mem::take(&mut self.in_progress) {
             if let Some(series) = state.series.get_mut(&key) {
                 series.set_open(series.in_progress.saturating_sub(open), &key.0, &mut state.progress);
             }
         }
-        for (key, report, interval) in reports {
+        for (key, report, interval, is_own) in reports {
             if now - self.until.swap(now, Ordering::Relaxed) >= WINDOW.as_secs() {
                 self.since = now;
             }
@@ -432,7 +460,9 @@ impl Reporter {
             let entry = state.series.entry(key.clone());
             let counter = match &entry {
                 Entry::Occupied(known) => known.get().counter.clone(),
-                Entry::Vacant(_) => endpoint.is_none().then(|| state.traffic.counter(service, source, upstream)),
+                Entry::Vacant(_) => {
+                    (endpoint.is_none() && is_own).then(|| state.traffic.counter(service, source, upstream))
+                }
             };
             counter.iter().for_each(|counter| state.traffic.add(counter, [report.succeeded, report.failed], now));
             let series = match entry {

@@ -48,20 +48,30 @@ pub(super) fn present(
     asked: &EffectivePolicy,
     sharded: bool,
 ) -> (LbPolicy, Option<LoadBalancingPolicy>) {
+    with_bound(class, asked, sharded, Some(bounded()))
+}
+
+/// Like [`present`]. `bound` limits the load that hashing puts on one endpoint.
+pub(super) fn with_bound(
+    class: ClientClass,
+    asked: &EffectivePolicy,
+    sharded: bool,
+    bound: Option<ConsistentHashingLbConfig>,
+) -> (LbPolicy, Option<LoadBalancingPolicy>) {
     let (strategy, warmup, choices) = (asked.strategy, asked.warmup.as_ref(), asked.choice_count.unwrap_or(2));
     // A client library skips a name that is not registered with it (gRFC A52) and uses the default.
     let or_default =
         |name: Option<&str>| name.map(by_name).into_iter().chain([least_request(choices, None, None)]).collect();
     match class {
         ClientClass::Envoy => {
-            let policies = list(envoy(strategy, choices, warmup));
+            let policies = list(envoy(strategy, choices, warmup, bound));
             let policies = if sharded { list(vec![shard::subsets(policies)]) } else { policies };
             (LbPolicy::LoadBalancingPolicyConfig, Some(policies))
         }
         // All clients accept the legacy enum, and gRPC still honors locality weights with it.
         ClientClass::Unknown => (LbPolicy::RoundRobin, None),
         // gRPC has no slow start and ignores that setting. Ring hash is its only key-based policy.
-        _ if class.is_stock_grpc() && strategy.keyed_by().is_some() => hashed(vec![ring_hash(None)]),
+        _ if class.is_stock_grpc() && strategy.keyed_by().is_some() => hashed(vec![ring_hash(None, bound)]),
         ClientClass::GrpcCore | ClientClass::GrpcJs | ClientClass::GrpcGo | ClientClass::GrpcJava => {
             within_localities(match strategy {
                 Strategy::RoundRobin => vec![],
@@ -69,8 +79,8 @@ pub(super) fn present(
                 _ => or_default(asked.custom_name.as_deref()),
             })
         }
-        ClientClass::Portolan if strategy == Strategy::RingHash => hashed(vec![ring_hash(None)]),
-        ClientClass::Portolan if strategy == Strategy::Maglev => hashed(vec![maglev(None)]),
+        ClientClass::Portolan if strategy == Strategy::RingHash => hashed(vec![ring_hash(None, bound)]),
+        ClientClass::Portolan if strategy == Strategy::Maglev => hashed(vec![maglev(None, bound)]),
         ClientClass::Portolan => within_localities(match strategy {
             // Version 0.1.0 serves a count of 2 even if none is set, so an explicit one has a name of its own. Older
             // clients skip it.
@@ -87,13 +97,18 @@ pub(super) fn present(
 }
 
 /// Envoy NACKs wrr_locality over anything but client-side weighted round robin. Without those, it uses the next policy.
-fn envoy(strategy: Strategy, choices: u32, warmup: Option<&Warmup>) -> Vec<Policy> {
+fn envoy(
+    strategy: Strategy,
+    choices: u32,
+    warmup: Option<&Warmup>,
+    bound: Option<ConsistentHashingLbConfig>,
+) -> Vec<Policy> {
     let weighted = LocalityLbConfig {
         locality_config_specifier: Some(LocalityConfigSpecifier::LocalityWeightedLbConfig(LocalityWeightedLbConfig {})),
     };
     match strategy {
-        Strategy::RingHash => vec![ring_hash(Some(LocalityWeightedLbConfig {}))],
-        Strategy::Maglev => vec![maglev(Some(LocalityWeightedLbConfig {}))],
+        Strategy::RingHash => vec![ring_hash(Some(LocalityWeightedLbConfig {}), bound)],
+        Strategy::Maglev => vec![maglev(Some(LocalityWeightedLbConfig {}), bound)],
         Strategy::RoundRobin => vec![round_robin(warmup, Some(weighted))],
         Strategy::WeightedRoundRobin => {
             vec![wrr_locality(vec![weighted_round_robin()]), least_request(choices, None, Some(weighted))]
@@ -141,19 +156,24 @@ fn round_robin(warmup: Option<&Warmup>, locality_lb_config: Option<LocalityLbCon
 }
 
 /// Envoy honors locality weights only if `locality_weighted_lb_config` is set.
-fn ring_hash(locality_weighted_lb_config: Option<LocalityWeightedLbConfig>) -> Policy {
+fn ring_hash(
+    locality_weighted_lb_config: Option<LocalityWeightedLbConfig>,
+    bound: Option<ConsistentHashingLbConfig>,
+) -> Policy {
     let config = RingHash {
         hash_function: HashFunction::XxHash.into(),
-        consistent_hashing_lb_config: Some(bounded()),
+        consistent_hashing_lb_config: bound,
         locality_weighted_lb_config,
         ..RingHash::default()
     };
     policy("envoy.load_balancing_policies.ring_hash", pack_any(config))
 }
 
-fn maglev(locality_weighted_lb_config: Option<LocalityWeightedLbConfig>) -> Policy {
-    let config =
-        Maglev { consistent_hashing_lb_config: Some(bounded()), locality_weighted_lb_config, ..Maglev::default() };
+fn maglev(
+    locality_weighted_lb_config: Option<LocalityWeightedLbConfig>,
+    bound: Option<ConsistentHashingLbConfig>,
+) -> Policy {
+    let config = Maglev { consistent_hashing_lb_config: bound, locality_weighted_lb_config, ..Maglev::default() };
     policy("envoy.load_balancing_policies.maglev", pack_any(config))
 }
 

@@ -37,7 +37,8 @@ pub fn build(
     routes: &Routes,
     class: ClientClass,
 ) -> Lookup {
-    let target = name.map(|name| Target { name: name.clone(), host: None, cluster: None, routed: None });
+    let target =
+        name.map(|name| Target { name: name.clone(), host: None, cluster: None, routed: None, is_unmatched: false });
     build_target(kind, asked, target.as_ref(), &served.to_model(), routes, None, class)
 }
 
@@ -201,7 +202,10 @@ fn present(
         }
         Kind::Sds | Kind::Rds => return None,
         Kind::Eds => endpoints::present(asked, service, class, &Outages::default()).encode_to_vec(),
-        Kind::Lds => listener::present(asked, canonical(Kind::Rds)).encode_to_vec(),
+        Kind::Lds => {
+            listener::present(asked, target.dialed_as(asked, &service.policy).canonical(service.port, Kind::Rds))
+                .encode_to_vec()
+        }
     };
     Some(Encoded::new(kind, asked.clone(), &bytes))
 }

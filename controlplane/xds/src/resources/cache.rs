@@ -26,9 +26,10 @@ use portolan_core::catalog::model::{Answers, Served};
 use portolan_core::catalog::served::Catalog;
 use portolan_core::catalog::timings::Timings;
 use portolan_core::gateway::plan::{Backend, ServiceRoute, ServiceRoutes};
+use portolan_core::networks::Platform;
 use portolan_core::tasks::Tasks;
 use portolan_topology::flat_map::FlatMap;
-use portolan_topology::names::{ClusterName, Locality, ServiceId};
+use portolan_topology::names::{ClusterName, Locality, ServiceId, ServicePort};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
@@ -38,6 +39,7 @@ use self::watchers::Watchers;
 use super::backends::Backends;
 use super::build::{Routes, build_target, is_unchanged};
 use super::class::ClientClass;
+use super::gateway::network::profile;
 use super::name::{ResourceName, ResourceNameError};
 use super::target::Target;
 use super::{Encoded, Kind, Lookup};
@@ -103,7 +105,7 @@ enum RoutesKnown {
 }
 
 impl RoutesKnown {
-    fn of(&self, Leg { query, routed, pod_cluster }: &Leg) -> Routes {
+    fn of(&self, Leg { query, routed, pod_cluster, .. }: &Leg) -> Routes {
         match self {
             // Routes do not apply to the calls that another route has sent, or to those for one Pod.
             _ if routed.is_some() || pod_cluster.is_some() => Routes::None,
@@ -187,6 +189,8 @@ struct Key {
     tls: Option<Box<[u8]>>,
     /// See [`Dialer::is_armeria`].
     is_armeria: bool,
+    /// See [`Dialer::network_gateway`].
+    network_gateway: Option<Platform>,
 }
 
 /// What else decides the resources that a client gets.
@@ -200,6 +204,8 @@ pub(crate) struct Dialer<'a> {
     pub(crate) tls: Option<&'a [u8]>,
     /// The released [`ClientClass`] cannot get a variant for it.
     pub(crate) is_armeria: bool,
+    /// Set for an Envoy of a network gateway.
+    pub(crate) network_gateway: Option<Platform>,
 }
 
 struct Resource {
@@ -220,10 +226,10 @@ impl Resource {
 }
 
 /// The target of a name for `leg` that has no Pod, `xdstp://` authority or protocol.
-fn plain(Leg { query, routed, pod_cluster }: &Leg) -> Target {
+fn plain(Leg { query, routed, pod_cluster, is_unmatched }: &Leg) -> Target {
     let (service, port) = (query.service.clone(), query.port.clone());
     let name = ResourceName { service, port, scope: query.scope, authority: None, http1: false };
-    Target { name, host: None, cluster: pod_cluster.clone(), routed: routed.clone() }
+    Target { name, host: None, cluster: pod_cluster.clone(), routed: routed.clone(), is_unmatched: *is_unmatched }
 }
 
 /// A request for a resource.
@@ -339,6 +345,19 @@ impl ResourceCache {
         }
     }
 
+    /// Each backend of a route, with the port that leads to it. That is `None` if all of its service's ports do.
+    #[doc(hidden)]
+    pub fn backends(&self) -> BTreeSet<(ServicePort, ServiceId, Option<u16>)> {
+        let mut found = BTreeSet::new();
+        for (service, routes) in self.all_routes().unwrap_or_default() {
+            for route in &routes.routes {
+                let backends = route.backends().into_iter().filter_map(|it| it.backend);
+                found.extend(backends.map(|(backend, _)| (backend, service.clone(), route.attachment.port)));
+            }
+        }
+        found
+    }
+
     /// The routes of all services, once they are known.
     pub(super) fn all_routes(&self) -> Option<BTreeMap<ServiceId, Arc<ServiceRoutes>>> {
         match &*self.shared.routes.lock() {
@@ -362,7 +381,7 @@ impl ResourceCache {
     pub(crate) fn watch_in(
         &self,
         wanted: Wanted<'_>,
-        Dialer { namespace, static_clusters, tls, is_armeria }: Dialer<'_>,
+        Dialer { namespace, static_clusters, tls, is_armeria, network_gateway }: Dialer<'_>,
         watcher: &Arc<dyn Watcher>,
     ) -> (Lookup, Option<Watch>) {
         let Wanted { kind, name, client, class } = wanted;
@@ -375,11 +394,13 @@ impl ResourceCache {
             query: parsed.name.query(client.clone()),
             routed: parsed.routed.clone(),
             pod_cluster: parsed.cluster.clone(),
+            is_unmatched: parsed.is_unmatched,
         };
         let class = if kind == Kind::Eds { class.for_endpoints() } else { class };
         let tls = tls.filter(|_| kind == Kind::Cds).map(Box::from);
         let static_clusters = static_clusters && kind == Kind::Rds;
-        let key = Key { kind, name: name.clone(), class, static_clusters, tls, is_armeria };
+        let network_gateway = network_gateway.filter(|_| kind == Kind::Cds);
+        let key = Key { kind, name: name.clone(), class, static_clusters, tls, is_armeria, network_gateway };
         loop {
             let topic = self.shared.topic(&leg);
             let mut state = topic.state.lock();
@@ -493,6 +514,11 @@ impl Shared {
             let renamed = super::endpoints::present(&key.name, service, key.class, outages);
             *assignment = Encoded::new(key.kind, key.name.clone(), &prost::Message::encode_to_vec(&renamed));
         }
+        if let (Lookup::Present(cluster), Served::Present(service), Some(platform)) =
+            (&mut lookup, served, key.network_gateway)
+        {
+            *cluster = profile::cluster(cluster, &parsed.name, service, platform);
+        }
         if let (Lookup::Present(cluster), Some(tls)) = (&mut lookup, &key.tls) {
             *cluster =
                 Encoded::cluster(key.name.clone(), cluster.assignment().clone(), &[&cluster.bytes()[..], tls].concat());
@@ -528,7 +554,7 @@ impl Topic {
             let resolved = match (&served, &routes) {
                 (Served::Present(service), Routes::These(routes)) => {
                     let routes = routes.of(service.port, query.scope).into_iter().flatten();
-                    routes.map(|route| call::resolve(query, service, &route.backends(), lookup)).collect()
+                    routes.map(|route| call::resolve_leg(&self.leg, service, &route.backends(), lookup)).collect()
                 }
                 _ => Box::default(),
             };

@@ -12,6 +12,7 @@ use envoy_types::pb::envoy::config::cluster::v3::cluster::{
     ClusterDiscoveryType, CommonLbConfig, DiscoveryType, EdsClusterConfig,
 };
 use envoy_types::pb::envoy::config::cluster::v3::{CircuitBreakers, Cluster};
+use envoy_types::pb::envoy::config::core;
 use envoy_types::pb::envoy::config::core::v3::config_source::ConfigSourceSpecifier;
 use envoy_types::pb::envoy::config::core::v3::{
     ApiVersion, ConfigSource, Http1ProtocolOptions, Http2ProtocolOptions, SelfConfigSource,
@@ -82,7 +83,7 @@ pub(super) fn present(
             ..CircuitBreakers::default()
         }),
         // gRPC clients always use HTTP/2, but Envoy fails gRPC calls without these options.
-        typed_extension_protocol_options: protocol_options(protocol(http1)),
+        typed_extension_protocol_options: protocol_options(protocol(http1), None),
         // gRPC NACKs any other source. Envoy takes its LRS server from its bootstrap.
         lrs_server: Some(ConfigSource {
             resource_api_version: ApiVersion::V3.into(),
@@ -119,9 +120,13 @@ fn protocol(http1: bool) -> ProtocolConfig {
     }
 }
 
-pub(super) fn protocol_options(protocol: ProtocolConfig) -> HashMap<String, Any> {
+pub(super) fn protocol_options(
+    protocol: ProtocolConfig,
+    common: Option<core::v3::HttpProtocolOptions>,
+) -> HashMap<String, Any> {
     let explicit = ExplicitHttpConfig { protocol_config: Some(protocol) };
     let options = HttpProtocolOptions {
+        common_http_protocol_options: common,
         upstream_protocol_options: Some(UpstreamProtocolOptions::ExplicitHttpConfig(explicit)),
         ..HttpProtocolOptions::default()
     };

@@ -10,6 +10,7 @@
 //! | `http1/checkout.shop:8080` | CDS only: the service over HTTP/1.1 |
 //! | `next.shop:8080@checkout.shop:8080` | CDS and EDS only: `next.shop:8080` as the backend of a route of `checkout.shop:8080` |
 //! | `next.shop:8080@checkout.shop:8080+main.shop:8080` | the same, in a split whose stable backend is `main.shop:8080` |
+//! | `checkout.shop:8080~unmatched` | not LDS: any of these without hand-written gateways, for a name that their routes do not match |
 //! | `no-backend` | CDS and EDS only: an empty cluster, for calls that a route rejects |
 //! | `xdstp://AUTHORITY/TYPE/NAME` | one of the above, under an authority in the client's bootstrap |
 //!
@@ -32,6 +33,7 @@ pub(super) const CLUSTER_SUFFIX: &str = ".svc.cluster.local";
 pub(super) const CLUSTERSET_SUFFIX: &str = ".svc.clusterset.local";
 const XDSTP: &str = "xdstp://";
 const HTTP1: &str = "http1/";
+pub(super) const UNMATCHED: &str = "~unmatched";
 
 /// A cluster without endpoints. Calls routed to it fail.
 pub(super) const NOWHERE: &str = "no-backend";
@@ -72,7 +74,7 @@ pub(crate) fn clusters_of(assignment: &str) -> [Arc<str>; 2] {
 pub(super) fn cluster_of(leg: &Leg, authority: Option<&str>) -> String {
     let Query { service, port, scope, .. } = leg.query.clone();
     let name = ResourceName { service, port, scope, authority: authority.map(Into::into), http1: false };
-    with_route(name.of_kind(Kind::Cds), leg.routed.as_ref())
+    with_route(name.of_kind(Kind::Cds), leg.routed.as_ref()) + if leg.is_unmatched { UNMATCHED } else { "" }
 }
 
 /// Appends the route to a backend's name. The result holds all that its plan depends on, so that any control plane can
@@ -92,7 +94,7 @@ pub(crate) fn split_route(name: &str) -> Option<(&str, Routed)> {
         let PortRef::Number(port) = parse_port(port).ok()? else { return None };
         Some(ServicePort { service: service.parse().ok()?, port })
     };
-    let (backend, route) = name.rsplit_once('@')?;
+    let (backend, route) = name.strip_suffix(UNMATCHED).unwrap_or(name).rsplit_once('@')?;
     let (dialed, stable) = match route.split_once('+') {
         Some((dialed, stable)) => (dialed, Some(port(stable)?)),
         None => (route, None),
@@ -189,6 +191,7 @@ impl FromStr for ResourceName {
         if let Some(rest) = text.strip_prefix(HTTP1).filter(|rest| !rest.contains('/')) {
             return Ok(ResourceName { http1: true, ..rest.parse()? });
         }
+        let text = text.strip_suffix(UNMATCHED).unwrap_or(text);
         let text = split_route(text).map_or(text, |(backend, _)| backend);
         let (host, port) = match text.split_once(':') {
             Some((host, port)) => (host, parse_port(port)?),

@@ -68,7 +68,7 @@ fn grpc_default() -> OutlierDetection {
 ///
 /// There is no HTTP/2 keepalive: gRPC servers close a connection with quiet calls after a few pings. The generated
 /// bootstrap sets a TCP user timeout instead.
-fn envoy_default() -> OutlierDetection {
+pub(super) fn envoy_default() -> OutlierDetection {
     let Detection { consecutive_errors, max_ejection_percent, .. } = Detection::default();
     OutlierDetection {
         split_external_local_origin_errors: true,

@@ -6,11 +6,15 @@ use std::sync::Arc;
 use portolan_core::catalog::call::Routed;
 use portolan_core::catalog::details::Details;
 use portolan_core::catalog::model::{Served, ServedService};
+use portolan_core::gateway::hostname::Hostname;
 use portolan_topology::names::ClusterName;
 use portolan_topology::plan::PlannedLocality;
+use portolan_topology::policy::model::Effective;
 
 use super::Kind;
-use super::name::{CLUSTER_SUFFIX, CLUSTERSET_SUFFIX, ResourceName, ResourceNameError, split_route, with_route};
+use super::name::{
+    CLUSTER_SUFFIX, CLUSTERSET_SUFFIX, ResourceName, ResourceNameError, UNMATCHED, split_route, with_route,
+};
 
 /// What a client dials.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,6 +26,8 @@ pub struct Target {
     pub cluster: Option<ClusterName>,
     /// Set for the backend of a route.
     pub routed: Option<Routed>,
+    /// Whether it gets the plan without hand-written gateways.
+    pub is_unmatched: bool,
 }
 
 impl Target {
@@ -34,6 +40,7 @@ impl Target {
                     host: None,
                     cluster: None,
                     routed: split_route(asked).map(|(_, routed)| routed),
+                    is_unmatched: asked.ends_with(UNMATCHED),
                 });
             }
             Err(error) => error,
@@ -61,7 +68,20 @@ impl Target {
             }
             _ => return Err(error),
         };
-        Ok(Self { name: format!("{prefix}{service}.{namespace}{suffix}{port}").parse()?, host, cluster, routed: None })
+        Ok(Self {
+            name: format!("{prefix}{service}.{namespace}{suffix}{port}").parse()?,
+            host,
+            cluster,
+            routed: None,
+            is_unmatched: false,
+        })
+    }
+
+    /// The target of the Listener `asked`, whose name gRPC sends as the authority of its calls.
+    pub(super) fn dialed_as(&self, asked: &str, policy: &Effective) -> Self {
+        let host = Hostname::Exactly(split_port(split_prefix(asked).1).0.to_ascii_lowercase());
+        let matches = |name: &String| Hostname::read(Some(name)).is_ok_and(|it| it.covers(&host));
+        Self { is_unmatched: !policy.gateway_hostnames.iter().all(|names| names.iter().any(matches)), ..self.clone() }
     }
 
     /// The name of its resource of `kind`, once the port's number is known.
@@ -76,7 +96,7 @@ impl Target {
 
     fn spell(&self, name: &ResourceName, kind: Kind) -> String {
         let name = with_route(name.of_kind(kind), self.routed.as_ref());
-        let Some(host) = &self.host else { return name };
+        let Some(host) = &self.host else { return name + if self.is_unmatched { UNMATCHED } else { "" } };
         let (prefix, address) = split_prefix(&name);
         let Some(cluster) = &self.cluster else { return format!("{prefix}{host}.{address}") };
         let (service, port) = split_port(address);

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use envoy_types::pb::envoy::config::core::v3::Node;
 use portolan_core::gateway::objects::ObjectName;
-use portolan_core::networks::{ADDRESS_KEY, EnvoySpec};
+use portolan_core::networks::{ADDRESS_KEY, Destination, EnvoySpec, Platform};
 use portolan_federation::identity::SpiffeId;
-use portolan_topology::names::ClusterName;
+use portolan_topology::names::{ClusterName, ZoneName};
 use tonic::Status;
 
 use super::clients::Identity;
@@ -16,6 +16,7 @@ use super::protocol::holding::Holding;
 use crate::resources::gateway::GatewayResources;
 use crate::resources::gateway::book::{GatewayBook, GatewayWatch, GatewayWatcher};
 use crate::resources::gateway::envoys::{Envoys, Registration, Role};
+use crate::resources::gateway::network::assignment;
 use crate::resources::{Kind, Lookup};
 pub use crate::xds_common::GATEWAY;
 use crate::xds_common::metadata;
@@ -67,14 +68,22 @@ impl Membership {
     }
 
     /// Subscribes `inbox` to changes of the gateway.
-    pub(super) fn join(self, book: &Arc<GatewayBook>, envoys: &Arc<Envoys>, inbox: &Arc<Inbox>) -> Box<Joined> {
+    pub(super) fn join(
+        self,
+        zone: Option<ZoneName>,
+        book: &Arc<GatewayBook>,
+        envoys: &Arc<Envoys>,
+        inbox: &Arc<Inbox>,
+    ) -> Box<Joined> {
         let watcher: Arc<dyn GatewayWatcher> = inbox.clone();
         let (resources, watch) = match &self.role {
             Role::Gateway(name) => Some(book.watch(name, &watcher)).unzip(),
             Role::Network(_) => (None, None),
         };
-        let registration = envoys.register(self.role, watcher);
-        Box::new(Joined { resources: resources.flatten(), is_acked: false, keys: self.keys, registration, watch })
+        let platform = if let Role::Network(spec) = &self.role { Some(spec.platform) } else { None };
+        let (resources, registration) = (resources.flatten(), envoys.register(self.role, zone, watcher));
+        let (keys, held) = (self.keys, Arc::default());
+        Box::new(Joined { resources, is_acked: false, keys, held, platform, registration, _watch: watch })
     }
 }
 
@@ -101,7 +110,11 @@ pub(super) struct Joined {
     is_acked: bool,
     registration: Registration,
     /// `None` for a network gateway, whose Envoys each get their own resources.
-    watch: Option<GatewayWatch>,
+    _watch: Option<GatewayWatch>,
+    /// Set for a network gateway.
+    pub(super) platform: Option<Platform>,
+    /// The outbound ports that it had when it connected. Clients may still call them, so none gets another destination.
+    held: Arc<BTreeMap<u16, Destination>>,
 }
 
 impl Joined {
@@ -116,7 +129,20 @@ impl Joined {
     }
 
     pub(super) fn is_network(&self) -> bool {
-        self.watch.is_none()
+        self.platform.is_some()
+    }
+
+    /// Notes the `listeners` that the Envoy has from an earlier stream.
+    pub(super) fn holds<'a>(&mut self, listeners: impl Iterator<Item = &'a String>) {
+        let held = BTreeMap::from_iter(listeners.filter_map(|name| assignment(name)));
+        if self.is_network() && !held.is_empty() {
+            self.held = Arc::new(held);
+            self.registration.holds(&self.held);
+        }
+    }
+
+    fn is_reassigned(&self, listener: &str) -> bool {
+        assignment(listener).is_some_and(|(port, to)| self.held.get(&port).is_some_and(|held| *held != to))
     }
 
     /// Records when the Envoy has ACKed all listeners, routes and clusters, and every Secret that it asked for.
@@ -142,6 +168,7 @@ impl Joined {
         match &self.resources {
             None => Lookup::Unknown,
             Some(_) if kind == Kind::Sds && !self.keys => Lookup::Absent(None),
+            Some(_) if kind == Kind::Lds && self.is_reassigned(name) => Lookup::Absent(None),
             Some(resources) => resources.lookup(kind, name),
         }
     }

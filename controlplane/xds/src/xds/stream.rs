@@ -167,7 +167,8 @@ impl<V: Wire> ClientStream<V> {
         let inbox = Arc::new(Inbox::default());
         let mut protocol = Protocol::default();
         let membership = network.or_else(|| Membership::of(node, &identity, &self.principal, topology.name.as_str()));
-        let membership = membership.map(|membership| membership.join(&shared.gateways, &shared.envoys, &inbox));
+        let zone = identity.locality.zone.clone();
+        let membership = membership.map(|membership| membership.join(zone, &shared.gateways, &shared.envoys, &inbox));
         if membership.is_none() {
             for kind in Kind::ALL.into_iter().filter(|kind| kind.is_complete()) {
                 // Wildcards cover only gateway resources, so they are empty for other clients.
@@ -346,6 +347,9 @@ impl<V: Wire> State<V> {
             count(&counters.unknown_types);
             return Ok(());
         };
+        if let (Kind::Lds, Some(joined)) = (kind, &mut self.membership) {
+            joined.holds(V::held(message));
+        }
         let now = Instant::now();
         let (meaning, changes) = self
             .protocol
@@ -416,6 +420,7 @@ impl<V: Wire> State<V> {
                 static_clusters,
                 tls,
                 is_armeria: self.identity.is_armeria,
+                network_gateway: self.membership.as_ref().and_then(|joined| joined.platform),
             };
             let (lookup, watch) = self.shared.cache.watch_in(wanted, dialer, &self.watcher);
             self.protocol.update(kind, &name, lookup);

@@ -29,6 +29,10 @@ pub(crate) trait Wire: Variant + Send + 'static {
     fn node(message: &Self::Message) -> Option<&Node>;
     /// The request's type URL.
     fn type_url(message: &Self::Message) -> &str;
+    /// The resources that the client has from an earlier stream, if the variant names them.
+    fn held(_message: &Self::Message) -> impl Iterator<Item = &String> {
+        std::iter::empty()
+    }
     /// Converts the message to the state machine's request.
     fn read(message: &Self::Message, kind: Kind) -> Self::Request<'_>;
     /// Writes a response's resources and removed names.
@@ -78,6 +82,10 @@ impl Wire for Delta {
 
     fn type_url(message: &DeltaDiscoveryRequest) -> &str {
         &message.type_url
+    }
+
+    fn held(message: &DeltaDiscoveryRequest) -> impl Iterator<Item = &String> {
+        message.initial_resource_versions.keys()
     }
 
     fn read(message: &DeltaDiscoveryRequest, kind: Kind) -> delta::Request<'_> {

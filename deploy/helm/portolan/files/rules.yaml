@@ -205,3 +205,13 @@ groups:
         annotations:
           summary: "The clients of {{ $labels.instance }} cannot fail over to a cluster on another network."
           runbook_url: docs/monitoring.md#portolannetworkunreachable
+      - alert: PortolanGatewayConnectionsClosed
+        # Envoy lists a counter only after its first increase.
+        expr: >-
+          increase(envoy_cluster_upstream_cx_destroy_with_active_rq{envoy_cluster_name=~"portolan.network/peers/.*"}[5m]) > 0
+          or (envoy_cluster_upstream_cx_destroy_with_active_rq{envoy_cluster_name=~"portolan.network/peers/.*"} > 0
+          unless envoy_cluster_upstream_cx_destroy_with_active_rq offset 5m)
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} lost a connection to {{ $labels.envoy_cluster_name }} while it had open calls."
+          runbook_url: docs/monitoring.md#portolangatewayconnectionsclosed

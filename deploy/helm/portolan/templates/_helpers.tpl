@@ -214,3 +214,23 @@ ipFamilies: {{ toJson . }}
 {{- end -}}
 {{- end -}}
 {{- end -}}
+
+{{- /* The options of a Service that other clusters call. Takes the root context and the Service's values. */ -}}
+{{- define "portolan.externalService" -}}
+{{- $service := last . -}}
+type: {{ $service.type }}
+{{- with include "portolan.families" (first .) | trim }}
+{{ . }}
+{{- end }}
+{{- if and (ne $service.type "ClusterIP") $service.externalTrafficPolicy }}
+externalTrafficPolicy: {{ $service.externalTrafficPolicy }}
+{{- end }}
+{{- if eq $service.type "LoadBalancer" }}
+{{- with $service.loadBalancerClass }}
+loadBalancerClass: {{ . }}
+{{- end }}
+{{- with $service.loadBalancerSourceRanges }}
+loadBalancerSourceRanges: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end }}
+{{- end -}}

@@ -26,6 +26,7 @@ envoy.yaml: |
   node:
     cluster: {{ quote .Values.cluster }}
     metadata:
+      portolan.dev/os: linux
       portolan.dev/tls-cert: /tls/tls.crt
       portolan.dev/tls-key: /tls/tls.key
       portolan.dev/tls-ca: {{ $ca }}
@@ -34,7 +35,12 @@ envoy.yaml: |
       {{- end }}
   admin: {address: {socket_address: {address: 127.0.0.1, port_value: 9901}}}
   deferred_stat_options: {enable_deferred_creation_stats: true}
-  layered_runtime: {layers: [{name: portolan, static_layer: {re2.max_program_size.error_level: 1000000}}]}
+  layered_runtime:
+    layers:
+      - name: portolan
+        static_layer:
+          re2.max_program_size.error_level: 1000000
+          overload.premature_reset_total_stream_count: 2000000000
   dynamic_resources:
     ads_config: {api_type: DELTA_GRPC, grpc_services: [{envoy_grpc: {cluster_name: portolan}}]}
     cds_config: {ads: {}}
@@ -63,6 +69,10 @@ envoy.yaml: |
               alpn_protocols: [h2]
               tls_certificate_sds_secret_configs: [{name: client, sds_config: {path_config_source: {path: /config/client.yaml}}}]
               validation_context_sds_secret_config: {name: server, sds_config: {path_config_source: {path: /config/server.yaml}}}
+      - name: portolan.network/admin
+        load_assignment:
+          cluster_name: portolan.network/admin
+          endpoints: [{lb_endpoints: [{endpoint: {address: {socket_address: {address: 127.0.0.1, port_value: 9901}}}}]}]
 client.yaml: |
   resources:
     - "@type": type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.Secret

@@ -76,13 +76,17 @@ spec:
             - --config-path
             - /config/envoy.yaml
             - --config-yaml
-            - 'node: {id: "$(POD_NAME)", metadata: {portolan.dev/network-gateway: "$(POD_IP)", portolan.dev/node: "$(NODE_NAME)"}}'
+            - 'node: {id: "$(POD_NAME)", metadata: {portolan.dev/network-gateway: "$(POD_IP)", portolan.dev/addresses: "$(POD_IPS)", portolan.dev/node: "$(NODE_NAME)"}}'
             - --concurrency
             - {{ quote $gateway.concurrency }}
             - --disable-hot-restart
+            # How long a cluster that left the topology keeps its open calls.
+            - --drain-time-s
+            - "20"
           env:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+            - {name: POD_IPS, valueFrom: {fieldRef: {fieldPath: status.podIPs}}}
             - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
           ports:
             - {name: inbound, containerPort: 15443}
@@ -158,10 +162,7 @@ metadata:
   annotations: {{- toYaml . | nindent 4 }}
   {{- end }}
 spec:
-  type: {{ $gateway.service.type }}
-  {{- with $gateway.service.loadBalancerSourceRanges }}
-  loadBalancerSourceRanges: {{ toJson . }}
-  {{- end }}
+  {{- include "portolan.externalService" (list . $gateway.service) | nindent 2 }}
   selector: {{- include "portolan.gateway.selectorLabels" . | nindent 4 }}
   ports:
     - name: inbound
@@ -171,6 +172,34 @@ spec:
       {{- with $gateway.service.nodePort }}
       nodePort: {{ . }}
       {{- end }}
+{{- if .Values.serviceMonitor.enabled }}
+---
+# The scrape target for Prometheus.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "portolan.fullname" . }}-envoys
+  namespace: {{ .Release.Namespace }}
+  labels: {{- include "portolan.gateway.labels" . | nindent 4 }}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {{- include "portolan.gateway.selectorLabels" . | nindent 4 }}
+  ports:
+    - {name: http-metrics, port: 15021, targetPort: health, appProtocol: http}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: ServiceMonitor
+metadata:
+  name: {{ $name }}
+  namespace: {{ .Release.Namespace }}
+  labels: {{- merge (dict) (.Values.serviceMonitor.labels | default dict) (include "portolan.gateway.labels" . | fromYaml) | toYaml | nindent 4 }}
+spec:
+  selector:
+    matchLabels: {{- include "portolan.gateway.selectorLabels" . | nindent 6 }}
+  endpoints:
+    - {port: http-metrics, path: /metrics, interval: {{ .Values.serviceMonitor.interval }}}
+{{- end }}
 {{- if $gateway.proxy }}
 ---
 apiVersion: v1
@@ -180,6 +209,9 @@ metadata:
   namespace: {{ .Release.Namespace }}
   labels: {{- include "portolan.gateway.labels" . | nindent 4 }}
 spec:
+  {{- with include "portolan.families" . | trim }}
+  {{- . | nindent 2 }}
+  {{- end }}
   trafficDistribution: {{ semverCompare ">=1.35.0-0" .Capabilities.KubeVersion.Version | ternary "PreferSameZone" "PreferClose" }}
   selector: {{- include "portolan.gateway.selectorLabels" . | nindent 4 }}
   ports:

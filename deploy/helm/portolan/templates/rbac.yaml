@@ -78,7 +78,7 @@ rules:
     resources: [gatewayclasses, gateways, referencegrants, backendtlspolicies]
     verbs: [list, watch]
   - apiGroups: [gateway.networking.k8s.io]
-    resources: [gatewayclasses/status, gateways/status]
+    resources: [gatewayclasses/status, gateways/status, backendtlspolicies/status]
     verbs: [patch]
   - apiGroups: [""]
     resources: [secrets, configmaps]

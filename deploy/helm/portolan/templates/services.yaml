@@ -40,21 +40,7 @@ metadata:
   annotations: {{- toYaml . | nindent 4 }}
   {{- end }}
 spec:
-  type: {{ .Values.peers.service.type }}
-  {{- with include "portolan.families" . | trim }}
-  {{- . | nindent 2 }}
-  {{- end }}
-  {{- if and (ne .Values.peers.service.type "ClusterIP") .Values.peers.service.externalTrafficPolicy }}
-  externalTrafficPolicy: {{ .Values.peers.service.externalTrafficPolicy }}
-  {{- end }}
-  {{- if eq .Values.peers.service.type "LoadBalancer" }}
-  {{- with .Values.peers.service.loadBalancerClass }}
-  loadBalancerClass: {{ . }}
-  {{- end }}
-  {{- with .Values.peers.service.loadBalancerSourceRanges }}
-  loadBalancerSourceRanges: {{- toYaml . | nindent 4 }}
-  {{- end }}
-  {{- end }}
+  {{- include "portolan.externalService" (list . .Values.peers.service) | nindent 2 }}
   selector: {{- include "portolan.selectorLabels" . | nindent 4 }}
   ports:
     - name: grpc-peers

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use portolan_core::gateway::objects::ObjectName;
 use portolan_core::networks::EnvoySpec;
+use portolan_xds::resources::gateway::network::{ADMIN_CLUSTER, profile};
 use portolan_xds::xds::GATEWAY;
 use serde_json::{Value, json};
 
@@ -64,6 +65,15 @@ pub(super) fn join_network_gateway(bootstrap: &mut Value, spec: &EnvoySpec) {
     bootstrap["node"]["metadata"] = json!(spec.metadata());
     // It has clusters for every exported service, and most are idle.
     bootstrap["deferred_stat_options"] = json!({"enable_deferred_creation_stats": true});
+    for (key, value) in profile::RUNTIME {
+        bootstrap["layered_runtime"]["layers"][0]["static_layer"][key] = json!(value);
+    }
+    // The health port serves the admin interface's metrics, and nothing else of it.
+    let endpoint = json!({"endpoint": {"address": bootstrap["admin"]["address"]}});
+    let assignment = json!({"cluster_name": ADMIN_CLUSTER, "endpoints": [{"lb_endpoints": [endpoint]}]});
+    if let Some(clusters) = bootstrap["static_resources"]["clusters"].as_array_mut() {
+        clusters.push(json!({"name": ADMIN_CLUSTER, "load_assignment": assignment}));
+    }
 }
 
 /// Envoy watches the directory of a file, and refuses a path without one.

@@ -16,7 +16,7 @@ use clap::{Args, Subcommand};
 use known::Known;
 pub(super) use known::{SERVICE, XDS_PORT};
 use portolan_core::gateway::objects::ObjectName;
-use portolan_core::networks::{EnvoySpec, INBOUND_PORT};
+use portolan_core::networks::{EnvoySpec, INBOUND_PORT, Platform};
 use portolan_server::admin::model::Status;
 use portolan_server::topology_file;
 use portolan_topology::address::HostPort;
@@ -119,9 +119,11 @@ impl EnvoyArgs {
         let Common { tls_cert, tls_key, tls_ca, .. } = &self.common;
         Some(EnvoySpec {
             address: self.network_gateway?,
+            addresses: Vec::new(),
             inbound_port: self.inbound_port.unwrap_or(INBOUND_PORT),
             proxy_port: self.proxy_port,
             files: [tls_cert.as_ref()?, tls_key.as_ref()?, tls_ca.as_ref()?].map(|file| envoy::watchable(file)),
+            platform: if cfg!(target_os = "linux") { Platform::Linux } else { Platform::Unknown },
         })
     }
 }

@@ -265,3 +265,15 @@ fn envoy_gets_a_tcp_user_timeout_where_that_is_safe_or_requested() {
     assert_eq!(milliseconds("--gateway shop/edge"), None);
     assert_eq!(milliseconds("--gateway shop/edge --tcp-user-timeout 20s"), Some(20_000));
 }
+
+#[test]
+fn the_charts_network_gateway_has_the_same_profile() {
+    use portolan_xds::resources::gateway::network::{ADMIN_CLUSTER, profile};
+
+    let chart = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/helm/portolan/templates/_network-gateway.tpl");
+    let chart = std::fs::read_to_string(chart).unwrap();
+    let runtime = profile::RUNTIME.map(|(key, value)| format!("{key}: {value}\n"));
+    for line in runtime.into_iter().chain([format!("- name: {ADMIN_CLUSTER}\n")]) {
+        assert!(chart.contains(&line), "the chart lacks {line}");
+    }
+}

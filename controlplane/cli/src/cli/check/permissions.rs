@@ -125,6 +125,7 @@ pub(super) const GATEWAYS: &[Right<'static>] = &[
     everywhere("watch", "gateway.networking.k8s.io", "referencegrants"),
     everywhere("list", "gateway.networking.k8s.io", "backendtlspolicies"),
     everywhere("watch", "gateway.networking.k8s.io", "backendtlspolicies"),
+    everywhere("patch", "gateway.networking.k8s.io", "backendtlspolicies/status"),
     everywhere("list", "", "secrets"),
     everywhere("watch", "", "secrets"),
     everywhere("list", "", "configmaps"),

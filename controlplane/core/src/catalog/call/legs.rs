@@ -77,6 +77,7 @@ impl Legs {
                 query: federated(id, port, client),
                 routed: None,
                 pod_cluster: None,
+                is_unmatched: false,
             }));
         }
         legs

@@ -38,6 +38,8 @@ pub(in crate::catalog) struct Key {
     pub(in crate::catalog) via: Option<Via>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::catalog) pod_cluster: Option<ClusterName>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(in crate::catalog) is_unmatched: bool,
 }
 
 impl Key {
@@ -48,7 +50,7 @@ impl Key {
 
 impl From<PlanKey> for Key {
     fn from(plan: PlanKey) -> Self {
-        Self { plan, via: None, pod_cluster: None }
+        Self { plan, via: None, pod_cluster: None, is_unmatched: false }
     }
 }
 
@@ -62,5 +64,5 @@ impl Deref for Key {
 
 pub(super) fn plan_key(call: &Call, port: u16) -> Key {
     let plan = PlanKey { service: call.service.clone(), port, scope: call.scope, client: call.client.clone() };
-    Key { plan, via: call.via.clone(), pod_cluster: call.pod_cluster.clone() }
+    Key { plan, via: call.via.clone(), pod_cluster: call.pod_cluster.clone(), is_unmatched: call.is_unmatched }
 }

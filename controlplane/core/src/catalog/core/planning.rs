@@ -49,7 +49,14 @@ impl Core {
         for query in queries {
             if let Some(port) = self.port_of(query, now) {
                 groups
-                    .entry((port, query.scope, &query.client.cluster, &query.via, &query.pod_cluster))
+                    .entry((
+                        port,
+                        query.scope,
+                        &query.client.cluster,
+                        &query.via,
+                        &query.pod_cluster,
+                        query.is_unmatched,
+                    ))
                     .or_default()
                     .insert(plan_key(query, port));
             }
@@ -93,7 +100,7 @@ impl Core {
                     if let Some(same) = before.as_ref().filter(|before| **before == planned.served) {
                         // Subscribers keep the answer that they have, so an equal one would be a second copy.
                         planned.served = same.clone();
-                    } else if key.is_served() {
+                    } else if key.is_served() && !key.is_unmatched {
                         let (after, waited) = (planned.served.clone(), now.saturating_sub(since));
                         replanned.push(Replanned { key: key.plan.clone(), before, after, waited });
                     }
@@ -115,8 +122,11 @@ impl Core {
     pub(super) fn plan(&self, keys: &[Key], now: Duration, waiting: Waiting) -> Vec<Planned<Paced>> {
         let Some(first) = keys.first() else { return Vec::new() };
         let dialed = first.via.as_ref().map(|via| &via.dialed);
-        let prepare =
-            |waiting| self.planner.prepare_via(first, dialed, now, waiting).for_pod_in(first.pod_cluster.as_ref());
+        let prepare = |waiting| {
+            self.planner
+                .prepare_named(first, dialed, first.is_unmatched, now, waiting)
+                .for_pod_in(first.pod_cluster.as_ref())
+        };
         let complete = prepare(Waiting::Counted);
         if !complete.duplicates.is_empty() && keys.len() > 1 {
             // Which locality keeps a duplicate address depends on the zone.

@@ -28,6 +28,8 @@ pub struct Subscription {
     pub query: Query,
     /// Set for the backend of a route.
     pub via: Option<Via>,
+    /// See [`Call::is_unmatched`].
+    pub is_unmatched: bool,
     pub served: Arc<ServedService>,
     pub modes: Modes,
     /// False if only a [`Hold`] keeps it.
@@ -47,6 +49,7 @@ impl Core {
             Some(Subscription {
                 query: call.query.clone(),
                 via: call.via.clone(),
+                is_unmatched: call.is_unmatched,
                 served: planned.served.clone(),
                 modes: planned.served.policy.modes,
                 is_own: slot.is_subscribed(),
@@ -55,7 +58,7 @@ impl Core {
         let of = |service| {
             let mut calls: Vec<_> = self.slots.get(service).into_iter().flatten().collect();
             // A locality has one estimator, which takes the last plan. A backend's calls mostly come through its routes.
-            calls.sort_by_key(|(call, _)| &call.via);
+            calls.sort_by_key(|(call, _)| (&call.via, !call.is_unmatched));
             calls.into_iter().filter_map(subscription).collect()
         };
         services.iter().map(|service| (service.clone(), of(service))).collect()

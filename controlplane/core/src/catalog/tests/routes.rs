@@ -119,7 +119,7 @@ fn a_backend_follows_changes_of_the_dialed_policy_and_keeps_its_own_saved_plan()
     world.local("a.shop", &[]);
     world.remote("west-a", "b.other", &[("w1", &["10.2.0.1:80"])]);
     let via = Some(Via { dialed: ServicePort { service: service("a.shop"), port: 80 }, served: true });
-    let routed = world.core.watch(Call { query: query("b.other", "e1/east-a"), via, pod_cluster: None }, world.now);
+    let routed = world.core.watch(Call { via, ..query("b.other", "e1/east-a").into() }, world.now);
     let direct = world.watch(query("b.other", "e1/east-a"));
     assert_eq!(shown(&routed.borrow()), shown(&direct.borrow()));
     world.policy("locality: {allowedRegions: [east]}");

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use portolan_core::catalog::exports::Exports;
 use portolan_core::gateway::conditions::Statuses;
+use portolan_core::gateway::snapshot::Snapshot;
 use portolan_core::policy::PolicyService;
 use portolan_core::tasks;
 use portolan_federation::remote_state::Remote;
@@ -38,6 +39,7 @@ pub struct Context {
     pub remote: watch::Receiver<Arc<Remote>>,
     pub exports: watch::Receiver<Arc<Exports>>,
     pub gateways: watch::Receiver<Arc<Statuses>>,
+    pub gateway_objects: watch::Receiver<Arc<Snapshot>>,
     pub forbidden: Forbidden,
     pub policy: PolicyService,
 }
@@ -72,7 +74,13 @@ impl Controllers {
             mcs::writer::Inputs { context: context.clone(), client: client.clone(), events, imports: *imports, wanted };
         let services = mcs::writer::run(inputs, lease.standing());
         let (statuses, forbidden) = (context.gateways.clone(), context.forbidden.clone());
-        let inputs = gateway::Inputs { client: client.clone(), statuses, forbidden, gateways: *gateways };
+        let inputs = gateway::Inputs {
+            client: client.clone(),
+            statuses,
+            objects: context.gateway_objects.clone(),
+            forbidden,
+            gateways: *gateways,
+        };
         let routes = gateway::run(inputs, lease.standing());
         let properties = mcs::properties::gossip(context.policy.federation.exchange().clone(), context.exports.clone());
         let tasks = vec![

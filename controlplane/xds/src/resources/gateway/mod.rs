@@ -65,8 +65,10 @@ impl GatewayResources {
         pending: &BTreeSet<Backend>,
         policy_of: PolicyOf<'_>,
     ) -> Self {
-        let inbound = plan.ports.iter().map(|(port, served)| (*port, envoys::routed(served))).collect();
-        let mut resources = Self { carried: Arc::new(Carried { inbound, ..Carried::default() }), ..Self::default() };
+        let routed = plan.ports.iter().map(|(port, served)| (*port, envoys::routed(served)));
+        let (inbound, hostnames) = routed.map(|(port, (admitted, names))| ((port, admitted), (port, names))).unzip();
+        let carried = Carried { inbound, hostnames, addresses: options.addresses.clone(), ..Carried::default() };
+        let mut resources = Self { carried: Arc::new(carried), ..Self::default() };
         for (port, served) in &plan.ports {
             let name = listener_name(&plan.name, *port);
             resources.add(Kind::Lds, &name, &listener::listener(&name, options, *port, served));

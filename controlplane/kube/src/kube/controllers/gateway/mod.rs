@@ -1,4 +1,4 @@
-//! Writes the status of GatewayClasses, Gateways and routes.
+//! Writes the status of GatewayClasses, Gateways, routes and BackendTLSPolicies.
 //!
 //! [`status`] computes each status without I/O, and [`run`] writes it on the replica that holds the Lease. In a route's
 //! `parents`, only this controller's entries are changed. A status that is up to date is not written.
@@ -8,26 +8,34 @@ mod status;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::select_all;
+use futures::future::{OptionFuture, select_all};
 use jiff::Timestamp;
 use kube::api::{DynamicObject, Patch, PatchParams};
 use kube::runtime::watcher;
-use kube::{Api, Client};
+use kube::{Api, Client, ResourceExt as _};
+use portolan_core::gateway::backend_tls::ancestors;
 use portolan_core::gateway::conditions::Statuses;
 use portolan_core::gateway::objects::{CONTROLLER, ObjectName, RouteKind};
+use portolan_core::gateway::options::Options;
+use portolan_core::gateway::snapshot::Snapshot;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use self::status::{of_class, of_gateway, of_route};
+use self::status::{of_addresses, of_class, of_gateway, of_policy, of_route, service_addresses};
 use crate::kube::api::Causes;
 use crate::kube::api::kind::Kind;
-use crate::kube::api::mirror::{Forbidden, Mirror, Name};
+use crate::kube::api::mirror::{Forbidden, Mirror, Mirrored, Name};
 use crate::kube::lease::Standing;
 
 /// Changes are batched for this long.
 const GATHER: Duration = Duration::from_millis(200);
 /// The delay before reconciling again after a failed write.
 const AGAIN_AFTER: Duration = Duration::from_secs(5);
+/// The standard label of the objects that are deployed for a Gateway.
+const GATEWAY_LABEL: &str = "gateway.networking.k8s.io/gateway-name";
+
+/// The name of the Gateway that a Service exposes, and its addresses.
+type Exposed = (String, Vec<String>);
 
 /// The fields of an object that are needed to write its status.
 #[derive(Debug)]
@@ -56,6 +64,7 @@ pub(super) struct Inputs {
     pub(super) client: Client,
     /// The computed status of each object.
     pub(super) statuses: watch::Receiver<Arc<Statuses>>,
+    pub(super) objects: watch::Receiver<Arc<Snapshot>>,
     /// Collects the kinds that RBAC forbids watching.
     pub(super) forbidden: Forbidden,
     /// Whether gateways are watched, in addition to the routes of Services.
@@ -73,7 +82,14 @@ pub(super) async fn run(inputs: Inputs, mut lease: watch::Receiver<Standing>) {
 }
 
 /// The status to write to an object. `None` if it is up to date, or there is no status for the object.
-fn wanted(statuses: &Statuses, kind: Kind, name: &Name, seen: &Seen, now: Timestamp) -> Option<Value> {
+fn wanted(
+    statuses: &Statuses,
+    objects: &Snapshot,
+    kind: Kind,
+    name: &Name,
+    seen: &Seen,
+    now: Timestamp,
+) -> Option<Value> {
     let object = || ObjectName::new(&name.0, &name.1);
     let of = |route: RouteKind| {
         let planned = statuses.routes.get(&(route, object()));
@@ -84,19 +100,33 @@ fn wanted(statuses: &Statuses, kind: Kind, name: &Name, seen: &Seen, now: Timest
         Kind::Gateway => of_gateway(statuses.gateways.get(&object())?, &seen.status, now),
         Kind::HttpRoute => of(RouteKind::Http),
         Kind::GrpcRoute => of(RouteKind::Grpc),
+        Kind::BackendTlsPolicy => of_policy(&ancestors(&object(), objects, statuses), &seen.status, now),
         _ => None,
     }
+}
+
+/// The addresses of a Gateway's Services, or else those of its `spec`.
+fn addresses(objects: &Snapshot, services: &Mirrored<Exposed>, (namespace, name): &Name) -> Vec<String> {
+    let own = services.objects.iter().filter(|((of, _), it)| of == namespace && it.0 == *name);
+    let mut found = Vec::from_iter(own.flat_map(|(_, it)| it.1.iter().cloned()));
+    if found.is_empty() && services.synced {
+        let bound = Options::of(&ObjectName::new(namespace, name), objects).addresses;
+        found.extend(bound.iter().filter(|it| !it.is_unspecified()).map(ToString::to_string));
+    }
+    found
 }
 
 struct Writer {
     client: Client,
     statuses: watch::Receiver<Arc<Statuses>>,
+    objects: watch::Receiver<Arc<Snapshot>>,
     mirrors: Vec<(Kind, Mirror<Seen>)>,
+    services: Option<Mirror<Exposed>>,
 }
 
 impl Writer {
     fn new(inputs: &Inputs) -> Self {
-        let Inputs { client, statuses, forbidden, gateways } = inputs;
+        let Inputs { client, statuses, objects, forbidden, gateways } = inputs;
         let all = |object: DynamicObject| Some(Seen::of(object));
         let ours = |object: DynamicObject| {
             let ours = object.data.get("spec").is_some_and(|spec| spec["controllerName"] == CONTROLLER);
@@ -106,9 +136,12 @@ impl Writer {
             let project = if kind == Kind::GatewayClass { ours } else { all };
             (kind, Mirror::start(client, &kind.api_resource(), watcher::Config::default(), forbidden, project))
         };
-        let kinds: &[Kind] = if *gateways { &[Kind::GatewayClass, Kind::Gateway] } else { &[] };
+        let kinds: &[Kind] = if *gateways { &[Kind::GatewayClass, Kind::Gateway, Kind::BackendTlsPolicy] } else { &[] };
         let mirrors = kinds.iter().chain(&[Kind::HttpRoute, Kind::GrpcRoute]).map(|kind| mirror(*kind)).collect();
-        Self { client: client.clone(), statuses: statuses.clone(), mirrors }
+        let exposed = |it: DynamicObject| Some((it.labels().get(GATEWAY_LABEL)?.clone(), service_addresses(&it.data)));
+        let (resource, labelled) = (Kind::Service.api_resource(), watcher::Config::default().labels(GATEWAY_LABEL));
+        let services = gateways.then(|| Mirror::start(client, &resource, labelled, forbidden, exposed));
+        Self { client: client.clone(), statuses: statuses.clone(), objects: objects.clone(), mirrors, services }
     }
 
     async fn run(mut self) {
@@ -123,6 +156,8 @@ impl Writer {
                     }
                 }
                 _ = seen => {}
+                () = portolan_core::tasks::changed(&mut self.objects) => {}
+                Some(_) = OptionFuture::from(self.services.as_mut().map(Mirror::changed)) => {}
             }
             tokio::time::sleep(GATHER).await;
         }
@@ -131,7 +166,8 @@ impl Writer {
     /// Returns `false` if a write must be retried.
     async fn reconcile(&mut self) -> bool {
         let statuses = self.statuses.borrow_and_update().clone();
-        let now = Timestamp::now();
+        let (objects, now) = (self.objects.borrow_and_update().clone(), Timestamp::now());
+        let services = self.services.as_mut().map(Mirror::now).unwrap_or_default();
         let mut done = true;
         let seen: Vec<_> = self.mirrors.iter_mut().map(|(kind, mirror)| (*kind, mirror.now())).collect();
         for (kind, mirrored) in seen {
@@ -140,7 +176,11 @@ impl Writer {
                 continue;
             }
             for (name, seen) in &mirrored.objects {
-                if let Some(status) = wanted(&statuses, kind, name, seen, now) {
+                let is_ours =
+                    kind == Kind::Gateway && statuses.gateways.contains_key(&ObjectName::new(&name.0, &name.1));
+                let addresses =
+                    || is_ours.then(|| of_addresses(&addresses(&objects, &services, name), &seen.status))?;
+                if let Some(status) = wanted(&statuses, &objects, kind, name, seen, now).or_else(addresses) {
                     done &= self.write(kind, name, seen, status).await;
                 }
             }

@@ -1,6 +1,8 @@
 //! Computes the Gateway API status of GatewayClasses, Gateways and routes. Pure. Each `of_*` function for an object
 //! returns the patch to apply to `before`, or `None` if that is up to date.
 
+use std::net::IpAddr;
+
 use jiff::Timestamp;
 use portolan_core::gateway::conditions::{Condition, GatewayStatus, ListenerStatus, ParentStatus};
 use portolan_core::gateway::objects::{CONTROLLER, GROUP, ParentRef};
@@ -34,6 +36,21 @@ pub(super) fn of_gateway(planned: &GatewayStatus, before: &Value, now: Timestamp
     changed(before, [("conditions", wanted), ("listeners", listeners)])
 }
 
+/// The addresses of a Service: those of its load balancer, if it should have one.
+pub(super) fn service_addresses(service: &Value) -> Vec<String> {
+    let balanced = service["status"]["loadBalancer"]["ingress"].as_array().into_iter().flatten();
+    let internal = service["spec"]["clusterIPs"].as_array().filter(|_| service["spec"]["type"] != "LoadBalancer");
+    let all = balanced.flat_map(|it| [&it["ip"], &it["hostname"]]).chain(internal.into_iter().flatten());
+    all.filter_map(Value::as_str).filter(|it| *it != "None").map(str::to_owned).collect()
+}
+
+/// The patch of a Gateway's addresses. Without any, another controller may be writing them.
+pub(super) fn of_addresses(addresses: &[String], before: &Value) -> Option<Value> {
+    let entry =
+        |it: &String| json!({"type": if it.parse::<IpAddr>().is_ok() { "IPAddress" } else { "Hostname" }, "value": it});
+    changed(before, [("addresses", addresses.iter().take(16).map(entry).collect())]).filter(|_| !addresses.is_empty())
+}
+
 fn of_listener(planned: &ListenerStatus, generation: Option<i64>, before: &Value, now: Timestamp) -> Value {
     let before = before["listeners"].as_array();
     let before = before.and_then(|all| all.iter().find(|listener| listener["name"] == planned.name.as_str()));
@@ -49,15 +66,24 @@ fn of_listener(planned: &ListenerStatus, generation: Option<i64>, before: &Value
 
 /// The status patch for a route. `planned` has this controller's parents. Other controllers' entries are preserved.
 pub(super) fn of_route(planned: &[ParentStatus], before: &Value, now: Timestamp) -> Option<Value> {
-    let there = before["parents"].as_array().map_or(&[][..], Vec::as_slice);
+    of_parents(["parents", "parentRef"], planned, before, now)
+}
+
+/// The same for a policy.
+pub(super) fn of_policy(planned: &[ParentStatus], before: &Value, now: Timestamp) -> Option<Value> {
+    of_parents(["ancestors", "ancestorRef"], planned, before, now)
+}
+
+fn of_parents([list, reference]: [&str; 2], planned: &[ParentStatus], before: &Value, now: Timestamp) -> Option<Value> {
+    let there = before[list].as_array().map_or(&[][..], Vec::as_slice);
     let (ours, others): (Vec<&Value>, Vec<&Value>) =
         there.iter().partition(|entry| entry["controllerName"] == CONTROLLER);
     let wanted = planned.iter().map(|planned| {
         let parent = parent(&planned.parent);
-        let before = ours.iter().find(|entry| entry["parentRef"] == parent);
+        let before = ours.iter().find(|entry| entry[reference] == parent);
         let before = before.map_or(&Value::Null, |entry| &entry["conditions"]);
         json!({
-            "parentRef": parent,
+            reference: parent,
             "controllerName": CONTROLLER,
             "conditions": conditions(&planned.conditions, planned.observed_generation, before, now),
         })
@@ -67,7 +93,7 @@ pub(super) fn of_route(planned: &[ParentStatus], before: &Value, now: Timestamp)
         return None;
     }
     let parents: Vec<Value> = others.into_iter().cloned().chain(wanted).collect();
-    Some(json!({"parents": parents}))
+    Some(json!({list: parents}))
 }
 
 /// The reference as written in the route, with the API server's defaults.

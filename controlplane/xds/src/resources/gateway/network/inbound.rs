@@ -1,26 +1,29 @@
 //! The second hop: from other clusters' gateways to the exported services. It calls their cluster-local names, so a call
 //! never leaves this cluster again.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use envoy_types::pb::envoy::config::core::v3::HttpProtocolOptions;
-use envoy_types::pb::envoy::config::listener::v3::FilterChain;
+use envoy_types::pb::envoy::config::listener::v3::{FilterChain, FilterChainMatch, Listener};
 use envoy_types::pb::envoy::config::route::v3::route::Action;
-use envoy_types::pb::envoy::config::route::v3::route_action::upgrade_config::ConnectConfig;
-use envoy_types::pb::envoy::config::route::v3::route_action::{ClusterSpecifier, UpgradeConfig};
-use envoy_types::pb::envoy::config::route::v3::route_match::{ConnectMatcher, PathSpecifier};
+use envoy_types::pb::envoy::config::route::v3::route_action::ClusterSpecifier;
+use envoy_types::pb::envoy::config::route::v3::route_match::PathSpecifier;
 use envoy_types::pb::envoy::config::route::v3::{Route, RouteAction, RouteConfiguration, RouteMatch};
+use portolan_core::catalog::call::Routed;
 use portolan_core::catalog::served::{NameScope, PortRef};
 use portolan_core::gateway::plan::{Backend, Upstream};
-use portolan_topology::names::ServicePort;
+use portolan_core::networks::EnvoySpec;
 use portolan_topology::policy::EffectivePolicy;
+use portolan_topology::topology::Topology;
 
-use super::{DESTINATION, PREFIX, PROBE, PROTOCOL, http, mtls};
+use super::profile::{self, Party};
+use super::{DESTINATION, DRAINING, Inbound, PREFIX, PROBE, PROTOCOL, READY_PATH, http, mtls};
 use crate::resources::class::ClientClass::Envoy;
+use crate::resources::gateway::listener::tls_inspector;
 use crate::resources::gateway::{GatewayResources, cluster_name};
 use crate::resources::matching::exact_header;
+use crate::resources::name::with_route;
 use crate::resources::route::{duration, every_request, forwarding, hash_policy};
 use crate::resources::{Kind, retry, shard};
 
@@ -28,28 +31,49 @@ use crate::resources::{Kind, retry, shard};
 /// Envoy behind a load balancer.
 const MAX_AGE: Duration = Duration::from_secs(300);
 
-pub(super) fn add(resources: &mut GatewayResources, at: SocketAddr, ports: &BTreeMap<ServicePort, Option<String>>) {
+pub(super) fn add(resources: &mut GatewayResources, envoy: &EnvoySpec, topology: &Topology, ports: &Inbound) {
     let name = format!("{PREFIX}inbound");
-    let mut manager = http::manager("inbound", http::rds(&name), vec![shard::filter()]);
+    let ready = http::readiness(vec![exact_header(DESTINATION, PROBE), exact_header(":path", READY_PATH)]);
+    let mut manager = http::manager("inbound", Party::Gateway, http::rds(&name), vec![ready, shard::filter()]);
     manager.common_http_protocol_options =
-        Some(HttpProtocolOptions { max_connection_duration: Some(duration(MAX_AGE)), ..Default::default() });
-    let chain = FilterChain {
-        transport_socket: Some(mtls::server()),
+        Some(HttpProtocolOptions { max_connection_duration: Some(duration(MAX_AGE)), ..profile::requests() });
+    let requests = FilterChain {
         transport_socket_connect_timeout: Some(duration(Duration::from_secs(10))),
         ..http::chain(manager)
     };
-    resources.add(Kind::Lds, &name, &http::listener(&name, "inbound", at, vec![chain]));
+    // Envoy closes the connections of a chain that is removed or changed, so each cluster has its own, and names it by SNI.
+    let own = topology.clusters().map(|peer| FilterChain {
+        filter_chain_match: Some(FilterChainMatch { server_names: vec![peer.name.to_string()], ..Default::default() }),
+        transport_socket: Some(mtls::server(&topology.name, [peer])),
+        ..requests.clone()
+    });
+    // The gateways of 0.1.2 send no name.
+    let any =
+        FilterChain { transport_socket: Some(mtls::server(&topology.name, topology.clusters())), ..requests.clone() };
+    let chains = own.chain([any]).collect();
+    let at = SocketAddr::new(envoy.address, envoy.inbound_port);
+    let listener = Listener {
+        additional_addresses: http::also_at(envoy, at.port()),
+        listener_filters: vec![tls_inspector()],
+        ..http::listener(&name, "inbound", at, chains)
+    };
+    resources.add(Kind::Lds, &name, &listener);
 
     let mut virtual_hosts = vec![
         http::answered(PROBE, 200, "ok"),
         http::answered("*", 503, "the other cluster does not export this service"),
     ];
-    for (port, hash_header) in ports {
+    for ((port, dialed), hash_header) in ports {
         let backend =
             Backend { service: port.service.clone(), port: PortRef::Number(port.port), scope: NameScope::Cluster };
-        let clusters = [false, true].map(|http2| cluster_name(&Upstream { backend: backend.clone(), http2 }));
+        let routed = dialed.clone().map(|dialed| Routed { dialed, stable: None });
+        let clusters = [false, true]
+            .map(|http2| with_route(cluster_name(&Upstream { backend: backend.clone(), http2 }), routed.as_ref()));
         resources.clusters.extend(clusters.iter().map(|name| name.as_str().into()));
-        virtual_hosts.push(http::host(vec![port.to_string()], routes(clusters, hash_header.clone())));
+        // A route that this cluster has not heard of still leads to its backend.
+        let domains =
+            dialed.as_ref().map_or(vec![port.to_string(), format!("{port}@*")], |it| vec![format!("{port}@{it}")]);
+        virtual_hosts.push(http::host(domains, routes(clusters, hash_header.clone())));
     }
     let routes = RouteConfiguration {
         name: name.clone(),
@@ -57,7 +81,7 @@ pub(super) fn add(resources: &mut GatewayResources, at: SocketAddr, ports: &BTre
         virtual_hosts,
         request_headers_to_remove: [DESTINATION, PROTOCOL].map(str::to_owned).into(),
         // From a pod, this header would make the first gateway stop using this one.
-        response_headers_to_remove: vec!["x-envoy-immediate-health-check-fail".to_owned()],
+        response_headers_to_remove: vec![DRAINING.to_owned()],
         ..RouteConfiguration::default()
     };
     resources.add(Kind::Rds, &name, &routes);
@@ -70,22 +94,12 @@ fn routes(clusters: [String; 2], hash_header: Option<String>) -> Vec<Route> {
         hash_policy: hash_policy(&policy),
         ..forwarding(ClusterSpecifier::Cluster(cluster), None, retry::policy(None, Envoy), Envoy)
     });
-    let terminate = UpgradeConfig {
-        upgrade_type: "CONNECT".to_owned(),
-        enabled: None,
-        connect_config: Some(ConnectConfig::default()),
-    };
-    let tunnel = RouteAction { upgrade_configs: vec![terminate], ..http1.clone() };
-    let is_tunnel =
-        RouteMatch { path_specifier: Some(PathSpecifier::ConnectMatcher(ConnectMatcher {})), ..Default::default() };
     let is_http2 = RouteMatch {
         path_specifier: Some(PathSpecifier::Prefix(String::new())),
         headers: vec![exact_header(PROTOCOL, "HTTP/2")],
         ..Default::default()
     };
-    vec![
-        Route { r#match: Some(is_tunnel), ..every_request(Action::Route(tunnel)) },
-        Route { r#match: Some(is_http2), ..every_request(Action::Route(http2)) },
-        every_request(Action::Route(http1)),
-    ]
+    let http2 = Route { r#match: Some(is_http2), ..every_request(Action::Route(http2)) };
+    let (tunnel, http1) = (http::tunnel(http1.clone()), every_request(Action::Route(http1)));
+    [tunnel, http2].into_iter().chain(http::repeating(&http1)).chain([http1]).collect()
 }

@@ -2,25 +2,29 @@
 //!
 //! A client's `:authority` may be a short name, or encrypted. So the port that it connects to selects the destination,
 //! which the first gateway names to the second in a header. Between them, everything is HTTP/2 over mTLS: requests one
-//! by one, and an application's own TLS as a CONNECT stream.
+//! by one, and anything else, such as an application's own TLS, as a CONNECT stream.
 
 mod http;
 mod inbound;
 mod mtls;
 mod outbound;
+pub mod profile;
 mod proxy;
+mod tunnels;
 mod watched_routes;
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use portolan_core::networks::{Destination, EnvoySpec, HEALTH_PORT};
 use portolan_topology::names::{ClusterName, ServicePort};
 use portolan_topology::topology::Topology;
 
+pub(crate) use self::outbound::assignment;
 pub use self::proxy::Proxied;
-pub use self::watched_routes::WatchedRoutes;
+pub use self::tunnels::Tunnels;
+pub use self::watched_routes::{Pods, WatchedRoutes};
 use super::GatewayResources;
 use super::envoys::Carried;
 
@@ -28,10 +32,14 @@ use super::envoys::Carried;
 pub(super) const PREFIX: &str = "portolan.network/";
 /// The path on the health port at which an Envoy answers unless it is draining.
 pub const READY_PATH: &str = "/ready";
+/// The cluster of Envoy's own admin interface, in its bootstrap.
+pub const ADMIN_CLUSTER: &str = "portolan.network/admin";
 
-/// The headers in which the first gateway sends `SERVICE:PORT`, and the HTTP version that its client used.
+/// The headers in which the first gateway sends [`Destination::header`], and the HTTP version that its client used.
 const DESTINATION: &str = "x-portolan-destination";
 const PROTOCOL: &str = "x-portolan-protocol";
+/// The response header with which a draining Envoy makes other gateways leave it.
+const DRAINING: &str = "x-envoy-immediate-health-check-fail";
 /// The destination that the second gateway answers itself.
 const PROBE: &str = "probe";
 
@@ -40,14 +48,20 @@ pub fn probe_path(cluster: &ClusterName) -> String {
     format!("/clusters/{cluster}")
 }
 
+/// The exported ports, also with each port whose routes lead to them in other clusters, and the header by which those calls
+/// are hashed.
+pub type Inbound = BTreeMap<(ServicePort, Option<ServicePort>), Option<String>>;
+
 /// What all Envoys of a cluster's network gateway forward.
 #[derive(Debug, Clone, PartialEq)]
 pub struct NetworkPlan {
     pub topology: Arc<Topology>,
+    pub cluster: ClusterName,
+    /// How often the open connections of an Envoy to a peer have stopped answering.
+    pub stalls: BTreeMap<(IpAddr, ClusterName), u32>,
     /// The other networks' clusters that have a network gateway.
     pub peers: Vec<ClusterName>,
-    /// The exported ports, each with the header by which its calls are hashed.
-    pub inbound: BTreeMap<ServicePort, Option<String>>,
+    pub inbound: Inbound,
     /// The destination of each listening port.
     pub outbound: BTreeMap<u16, Destination>,
     /// The names that the forward proxy serves. `None` while their routes are unknown.
@@ -57,20 +71,21 @@ pub struct NetworkPlan {
 impl NetworkPlan {
     pub fn resources(&self, envoy: &EnvoySpec) -> GatewayResources {
         let (mut resources, at) = (GatewayResources::default(), |port| SocketAddr::new(envoy.address, port));
-        mtls::add_secrets(&mut resources, &self.topology, &envoy.files);
-        inbound::add(&mut resources, at(envoy.inbound_port), &self.inbound);
+        mtls::add_secrets(&mut resources, &envoy.files);
+        inbound::add(&mut resources, envoy, &self.topology, &self.inbound);
         for peer in self.peers.iter().filter_map(|name| self.topology.cluster(name)) {
-            outbound::add_peer(&mut resources, &self.topology.name, peer);
+            let stalls = self.stalls.get(&(envoy.address, peer.name.clone())).copied().unwrap_or_default();
+            outbound::add_peer(&mut resources, &self.topology.name, &self.cluster, peer, stalls);
         }
         outbound::add_health(&mut resources, at(HEALTH_PORT), &self.peers);
         let mut carried = Carried::default();
-        carried.inbound.insert(envoy.inbound_port, self.inbound.keys().cloned().collect());
+        carried.inbound.insert(envoy.inbound_port, self.inbound.keys().map(|(port, _)| port.clone()).collect());
         for (port, destination) in self.outbound.iter().filter(|(_, to)| self.peers.contains(&to.cluster)) {
             outbound::add(&mut resources, at(*port), destination);
             carried.outbound.insert(*port);
         }
         if let Some(port) = envoy.proxy_port {
-            proxy::add(&mut resources, at(port), self.proxied.as_deref());
+            proxy::add(&mut resources, envoy, port, self.proxied.as_deref());
         }
         GatewayResources { carried: Arc::new(carried), ..resources }
     }

@@ -15,7 +15,8 @@ use envoy_types::pb::envoy::extensions::transport_sockets::tls::v3::{
 use envoy_types::pb::google::protobuf::BoolValue;
 use envoy_types::util::pack_any;
 use portolan_federation::identity::SpiffeId;
-use portolan_topology::topology::{Cluster, Topology};
+use portolan_topology::names::ClusterName;
+use portolan_topology::topology::Cluster;
 
 use super::PREFIX;
 use crate::resources::Kind;
@@ -25,48 +26,44 @@ use crate::resources::listener::over_ads;
 
 const CERTIFICATE: &str = "certificate";
 const CAS: &str = "cas";
-/// The CAs and the admitted identities. In the Listener, a change of the topology would end open streams.
-const CLIENTS: &str = "clients";
 
-pub(super) fn add_secrets(resources: &mut GatewayResources, topology: &Topology, files: &[String; 3]) {
+pub(super) fn add_secrets(resources: &mut GatewayResources, files: &[String; 3]) {
     let [certificate_chain, private_key, trusted_ca] = files.clone().map(|file| tls::source(Specifier::Filename(file)));
-    let with_cas =
-        |rest| Type::ValidationContext(CertificateValidationContext { trusted_ca: trusted_ca.clone(), ..rest });
     for (name, content) in [
         (CERTIFICATE, Type::TlsCertificate(TlsCertificate { certificate_chain, private_key, ..Default::default() })),
-        (CLIENTS, with_cas(gateways_of(&topology.name, topology.clusters()))),
-        (CAS, with_cas(CertificateValidationContext::default())),
+        (CAS, Type::ValidationContext(CertificateValidationContext { trusted_ca, ..Default::default() })),
     ] {
         let name = secret(name).name;
         resources.add(Kind::Sds, &name, &Secret { name: name.clone(), r#type: Some(content) });
     }
 }
 
-/// Accepts the network gateways of the topology's clusters.
-pub(super) fn server() -> TransportSocket {
+/// Accepts the network gateways of `peers`.
+pub(super) fn server<'a>(trust_domain: &str, peers: impl IntoIterator<Item = &'a Cluster>) -> TransportSocket {
     tls::socket(pack_any(DownstreamTlsContext {
-        common_tls_context: common(ValidationContextType::ValidationContextSdsSecretConfig(secret(CLIENTS))),
+        common_tls_context: common(gateways_of(trust_domain, peers)),
         require_client_certificate: Some(BoolValue { value: true }),
         ..DownstreamTlsContext::default()
     }))
 }
 
-/// Accepts only the network gateway of `peer`.
-pub(super) fn client(trust_domain: &str, peer: &Cluster) -> TransportSocket {
-    let validation = CombinedCertificateValidationContext {
-        default_validation_context: Some(gateways_of(trust_domain, [peer])),
-        validation_context_sds_secret_config: Some(secret(CAS)),
-        ..Default::default()
-    };
+/// Accepts only the network gateway of `peer`, and names the cluster `own` to it.
+pub(super) fn client(trust_domain: &str, own: &ClusterName, peer: &Cluster) -> TransportSocket {
     tls::socket(pack_any(UpstreamTlsContext {
-        common_tls_context: common(ValidationContextType::CombinedValidationContext(validation)),
+        common_tls_context: common(gateways_of(trust_domain, [peer])),
+        sni: own.to_string(),
         // A resumed session would skip the check of the certificates.
         max_session_keys: u32_value(0),
         ..UpstreamTlsContext::default()
     }))
 }
 
-fn common(validation: ValidationContextType) -> Option<CommonTlsContext> {
+fn common(identities: CertificateValidationContext) -> Option<CommonTlsContext> {
+    let validation = ValidationContextType::CombinedValidationContext(CombinedCertificateValidationContext {
+        default_validation_context: Some(identities),
+        validation_context_sds_secret_config: Some(secret(CAS)),
+        ..Default::default()
+    });
     Some(CommonTlsContext {
         tls_params: tls::parameters(),
         alpn_protocols: vec!["h2".to_owned()],

@@ -1,7 +1,7 @@
 //! Finds the routes of every name that the forward proxy serves. Only services with Gateway API routes need a catalog
 //! subscription for that.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use portolan_core::catalog::served::{NameScope, PortRef};
@@ -19,8 +19,16 @@ use crate::resources::gateway::cluster_name;
 use crate::resources::name::{CLUSTER_SUFFIX, CLUSTERSET_SUFFIX};
 use crate::resources::{Encoded, Kind, Lookup, route};
 
+/// The names by which callers without xDS reach the single Pods of a local Service.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Pods {
+    pub hostnames: BTreeSet<Box<str>>,
+    /// By the Service's port, the Pods' own, unless the Service has a port of that number too.
+    pub ports: BTreeMap<u16, u16>,
+}
+
 #[derive(Default)]
-struct Signal(Notify);
+pub(super) struct Signal(pub(super) Notify);
 
 impl Watcher for Signal {
     fn changed(&self, _: Kind, _: &Arc<str>, _: Lookup) {
@@ -52,6 +60,7 @@ impl WatchedRoutes {
         cache: &ResourceCache,
         client: &Locality,
         services: &[(&ServiceId, NameScope, Vec<&Port>)],
+        pods: &BTreeMap<ServiceId, Pods>,
         policy_of: &dyn Fn(&ServiceId, &Port) -> EffectivePolicy,
     ) -> Option<Vec<Proxied>> {
         let (routed, domain) = (cache.all_routes()?, cache.domain());
@@ -80,21 +89,40 @@ impl WatchedRoutes {
                     let routes = route::present(&name, name.to_string(), &policy_of(service, port), Envoy);
                     Some(Encoded::new(Kind::Rds, name, &routes.encode_to_vec()))
                 };
-                let domains = domains(service, *scope, &domain, port.number, default == Some(port));
+                let pods = pods.get(service).filter(|_| *scope == NameScope::Cluster);
+                let target = pods.and_then(|it| it.ports.get(&port.number)).copied();
+                let numbers = Vec::from_iter([port.number].into_iter().chain(target));
+                let domains = |name: &str| domains(name, *scope, &domain, &numbers, default == Some(port));
+                for host in pods.iter().flat_map(|it| &it.hostnames) {
+                    let name: Arc<str> = format!("{host}.{service}{CLUSTER_SUFFIX}:{}", port.number).into();
+                    let routes = route::present(&name, name.to_string(), &policy_of(service, port), Envoy);
+                    let routes = Encoded::new(Kind::Rds, name, &routes.encode_to_vec());
+                    let short = numbers.iter().map(|number| format!("{host}.{service}:{number}"));
+                    let domains = domains(&format!("{host}.{service}")).into_iter().chain(short).collect();
+                    proxied.push(Some(Proxied { domains, routes, called: None }));
+                }
+                let domains = domains(&service.to_string());
                 let called = (*scope == NameScope::Federation && !retired.contains(service)).then_some(backend);
                 proxied.push(routes.map(|routes| Proxied { domains, routes, called }));
             }
         }
-        proxied.into_iter().collect()
+        // Envoy refuses all routes if two have one domain.
+        let (mut proxied, mut seen) = (proxied.into_iter().collect::<Option<Vec<_>>>()?, BTreeSet::new());
+        proxied.retain_mut(|it| {
+            it.domains.retain(|domain| seen.insert(domain.clone()));
+            !it.domains.is_empty()
+        });
+        Some(proxied)
     }
 }
 
-fn domains(service: &ServiceId, scope: NameScope, domain: &str, port: u16, is_default: bool) -> Vec<String> {
+fn domains(service: &str, scope: NameScope, domain: &str, ports: &[u16], is_default: bool) -> Vec<String> {
     let in_domain = format!(".svc.{domain}");
     let mut suffixes = BTreeSet::from(["", CLUSTERSET_SUFFIX]);
     if scope == NameScope::Cluster {
         suffixes = &BTreeSet::from([".svc", CLUSTER_SUFFIX, &in_domain]) - &suffixes;
     }
     let hosts = suffixes.into_iter().map(|suffix| format!("{service}{suffix}"));
-    hosts.flat_map(|host| [Some(format!("{host}:{port}")), is_default.then_some(host)]).flatten().collect()
+    let ports = || ports.iter().map(|port| format!(":{port}")).chain(is_default.then(String::new));
+    hosts.flat_map(|host| ports().map(move |port| format!("{host}{port}"))).collect()
 }
