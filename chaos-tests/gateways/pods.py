@@ -111,6 +111,7 @@ class Pod:
                 self.wfile.write(self.rfile.read().upper())
 
         server = ThreadingHTTPServer((self.address, PORTS["tcp"] + TARGET_OFFSET), Handler)
+        server.handle_error = lambda *_: None
         threading.Thread(target=server.serve_forever, args=[0.05], daemon=True).start()
         return server
 

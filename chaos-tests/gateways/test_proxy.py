@@ -49,7 +49,7 @@ class Proxy(Lab):
         self.assertEqual(self.curl("--proxy", PROXY, "http://cart.shop.svc.cluster.local")[0], 503)
 
     def test_pod_names_tunnels_and_refusals(self):
-        for url, pod in (("east-b.cart.shop.svc.cluster.local", "east-b"), ("east-b.cart.shop:9080", "east-b"), ("cart.shop.svc:9080", "east")):
+        for url, pod in (("east-b.cart.shop.svc.cluster.local", "east-b"), ("east-b.cart.shop:9080", "east-b"), ("cart.shop:9080", "east")):
             self.assertIn(pod, self.fetch("--proxy", PROXY, f"http://{url}")["pod"], url)
         self.assertIn("X-CaSe", self.fetch("--proxy", PROXY, "--header", "X-CaSe: 1", "http://cart.shop")["names"])
         for is_remote in (False, True):

@@ -1,4 +1,4 @@
-# The gateway of c0 knows the calls as those of cart-primary, which the drain does not name.
+# The gateway of c0 forwards the calls to cart-primary, which the drain does not name.
 seed: 500059
 clusters:
   - {region: 0, replicas: 1, voter: true, network: 0}

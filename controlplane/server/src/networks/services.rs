@@ -46,9 +46,7 @@ fn set<K: Ord>(all: &mut BTreeMap<K, Vec<Port>>, key: K, ports: Option<&Vec<Port
 
 fn pod_ports(service: &LocalService) -> BTreeMap<u16, u16> {
     let first = |zones: &EndpointsByZone| Some(zones.iter().find_map(|(_, listed)| listed.first())?.address.port());
-    let ports =
-        service.ports.iter().filter_map(|port| Some((port.number, first(service.endpoints.get(&port.number)?)?)));
-    ports.filter(|(_, own)| service.ports.iter().all(|port| port.number != *own)).collect()
+    service.ports.iter().filter_map(|port| Some((port.number, first(service.endpoints.get(&port.number)?)?))).collect()
 }
 
 impl Services {

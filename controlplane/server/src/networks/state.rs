@@ -279,7 +279,8 @@ impl State {
     pub(super) fn published(&self, others: &[Self], listed: &[String]) -> Gateways {
         let any_is_up = self.envoys.values().any(|envoy| envoy.health.up);
         let at_address = self.gateways.values().any(|it| it.at_address);
-        let is_confirmed = self.confirmed == listed && if at_address { any_is_up } else { self.has_envoys() };
+        let is_confirmed = self.confirmed.iter().any(|it| listed.contains(it))
+            && if at_address { any_is_up } else { self.has_envoys() };
         let gateways = self.gateways.iter().filter(|(_, it)| it.at_address == at_address && !is_confirmed);
         let mut hostnames = union(gateways.clone().map(|(_, it)| &it.hostnames));
         hostnames.retain(|_, names| !names.contains("*"));

@@ -23,7 +23,7 @@ use crate::resources::{Encoded, Kind, Lookup, route};
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Pods {
     pub hostnames: BTreeSet<Box<str>>,
-    /// By the Service's port, the Pods' own, unless the Service has a port of that number too.
+    /// By the Service's port, the Pods' own, which the callers of a headless Service use.
     pub ports: BTreeMap<u16, u16>,
 }
 
@@ -89,11 +89,12 @@ impl WatchedRoutes {
                     let routes = route::present(&name, name.to_string(), &policy_of(service, port), Envoy);
                     Some(Encoded::new(Kind::Rds, name, &routes.encode_to_vec()))
                 };
-                let pods = pods.get(service).filter(|_| *scope == NameScope::Cluster);
+                let pods = pods.get(service);
                 let target = pods.and_then(|it| it.ports.get(&port.number)).copied();
+                let target = target.filter(|own| ports.iter().all(|it| it.number != *own));
                 let numbers = Vec::from_iter([port.number].into_iter().chain(target));
                 let domains = |name: &str| domains(name, *scope, &domain, &numbers, default == Some(port));
-                for host in pods.iter().flat_map(|it| &it.hostnames) {
+                for host in pods.iter().filter(|_| *scope == NameScope::Cluster).flat_map(|it| &it.hostnames) {
                     let name: Arc<str> = format!("{host}.{service}{CLUSTER_SUFFIX}:{}", port.number).into();
                     let routes = route::present(&name, name.to_string(), &policy_of(service, port), Envoy);
                     let routes = Encoded::new(Kind::Rds, name, &routes.encode_to_vec());
