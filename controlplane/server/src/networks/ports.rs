@@ -20,7 +20,7 @@ pub(super) struct Ports {
     version: u64,
     pub(super) destinations: BTreeMap<u16, Destination>,
     /// What the other ports have led to.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     former: BTreeMap<u16, BTreeSet<Destination>>,
     #[serde(skip)]
     unused_since: BTreeMap<u16, Instant>,

@@ -39,12 +39,16 @@ pub(super) struct State {
     /// The destinations that this replica's plans need.
     pub(super) wanted: BTreeSet<Destination>,
     /// The ports that its connected Envoys came with.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) held: BTreeSet<(u16, Destination)>,
     /// The assignments through which its connected Envoys forward tunnels.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) tunneled: BTreeSet<String>,
     /// See [`Gateways::alternate`].
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) alternate: BTreeSet<ServicePort>,
     /// This cluster's `gateways` in the topology, when its network gateway was last known to be there.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     confirmed: Vec<String>,
     /// The Envoys of the network gateway.
     envoys: BTreeMap<IpAddr, Envoy>,
@@ -60,12 +64,16 @@ struct Acked {
     /// Whether this comes from an open stream to the replica that holds it.
     connected: bool,
     admitted: BTreeSet<ServicePort>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     hostnames: Hostnames,
     outbound: BTreeSet<u16>,
     /// The `gateways` for which a Gateway's `admitted` holds. 0.1.2 stored none.
+    #[serde(skip_serializing_if = "Option::is_none")]
     listed: Option<Vec<String>>,
     /// Whether a Gateway listens at one of those addresses, and not only on their port.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     at_address: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
     zone: Option<ZoneName>,
 }
 
