@@ -213,7 +213,8 @@ async fn installs_everything(lab: Lab) -> anyhow::Result<()> {
     let services: Api<Service> = Api::namespaced(client.clone(), "portolan");
     let names: Vec<_> =
         services.list(&Default::default()).await?.items.into_iter().filter_map(|it| it.metadata.name).collect();
-    let expected = ["portolan", "portolan-gateway", "portolan-nodes", "portolan-peers", "portolan-proxy"];
+    let expected =
+        ["portolan", "portolan-envoys", "portolan-gateway", "portolan-nodes", "portolan-peers", "portolan-proxy"];
     ensure!(names == expected, "the Services are {names:?}");
     lab.helm(kubeconfig, &["uninstall", "portolan", "-n", "portolan", "--wait"]).await?.done()?;
     ensure!(services.list(&Default::default()).await?.items.is_empty(), "Services remain after the uninstall");
