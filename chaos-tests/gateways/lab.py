@@ -16,6 +16,7 @@ from collections import Counter
 from pathlib import Path
 
 import grpc
+from lease import LeaseServer
 from pods import OPTIONS, Pod
 
 PORTOLAN = os.environ["PORTOLAN"]
@@ -95,13 +96,24 @@ class Lab(unittest.TestCase):
         self.processes[name].kill()
         self.processes[name].wait()
 
-    def start_plane(self, name, *more, program=PORTOLAN):
+    def start_plane(self, cluster, *more, program=PORTOLAN, host=None):
+        name, host = (cluster, PLANES[cluster]) if host is None else (f"{cluster}-second", host)
         ports = {"peer": 7443, "xds": 7444, "xds-plaintext": 7445, "admin": 7480, "metrics": 7481}
-        flags = [f"--{flag}-addr={PLANES[name]}:{port}" for flag, port in ports.items()]
-        flags += [f"--tls-cert=certs/{name}.pem", f"--tls-key=certs/{name}-key.pem", "--tls-ca=certs/ca.pem"]
-        flags += [f"--cluster={name}", f"--data-dir=data-{name}", f"--source=files:{name}"]
+        flags = [f"--{flag}-addr={host}:{port}" for flag, port in ports.items()]
+        flags += [f"--tls-cert=certs/{cluster}.pem", f"--tls-key=certs/{cluster}-key.pem", "--tls-ca=certs/ca.pem"]
+        flags += [f"--cluster={cluster}", f"--data-dir=data-{name}", f"--source=files:{cluster}"]
         self.spawn(name, program, "serve", "--topology=topology.json", "--xds-plaintext-from=127.0.0.0/8", *flags, *more)
-        self.until(lambda: self.assertEqual(self.curl(f"{PLANES[name]}:7481/readyz")[0], 200))
+        self.until(lambda: self.assertEqual(self.curl(f"{host}:7481/readyz")[0], 200))
+
+    def start_replicas(self, cluster):
+        """Two of them. Envoys and clients use the first, and the second is the publisher."""
+        lease, second = LeaseServer(PLANES[cluster]), f"{BLOCK}.3"
+        self.addCleanup(lease.stop)
+        self.write("kubeconfig", lease.kubeconfig())
+        flags = (f"--nodes=first={PLANES[cluster]}:7443,second={second}:7443", "--publisher-lease=publisher", "--kubeconfig=kubeconfig")
+        self.start_plane(cluster, "--node=second", *flags, host=second)
+        self.until(lambda: self.assertTrue(lease.lease))
+        self.start_plane(cluster, "--node=first", *flags)
 
     def start_envoy(self, zone, identity, *flags):
         flags += (f"--zone={zone}", f"--node-id={zone}", f"--admin-listen={ENVOYS[zone]}:9901")

@@ -3,11 +3,15 @@
 import json
 import shutil
 import ssl
+from datetime import UTC, datetime, timedelta
 
 from lab import ENVOYS, PLANES, ZONES, Lab, Stream, call, calls
 from pods import gateway_object, service
 
 WEST = ("west-a:grpc", "west-b:grpc")
+TO_CART = [{"backendRefs": [{"name": "cart", "port": 8080}]}]
+LISTENERS = [{"name": "calls", "port": 15443, "protocol": "HTTP"}]
+EDGE = gateway_object("Gateway", "edge", gatewayClassName="portolan", listeners=LISTENERS, addresses=[{"value": ENVOYS["west-a"]}])
 
 
 class Networks(Lab):
@@ -107,20 +111,56 @@ class Networks(Lab):
             self.assertEqual(set(calls(channel)), set(WEST))
             return [now > earlier for now, earlier in zip(counts(), before, strict=True)]
 
-        for line, expected in (("drain zone=east-a --reason test --over 0s", [False, True]), ("undrain zone=east-a", [True, True])):
-            self.portolan(line)
-            self.until(lambda expected=expected: self.assertEqual(used(), expected), seconds=10)
+        def expect(*expected):
+            self.until(lambda: self.assertEqual(used(), list(expected)), seconds=10)
 
-    def test_a_routes_backend_inherits_a_drain_behind_the_gateway(self):
+        for local in ("", "--local"):
+            self.portolan(f"drain zone=east-a --reason test --over 0s {local}")
+            expect(False, True)
+            self.portolan(f"undrain zone=east-a {local}")
+            expect(True, True)
+        start, end = ((datetime.now(UTC) + timedelta(seconds=it)).isoformat() for it in (3, 9))
+        spec = {"scope": {"zone": "east-b"}, "reason": "test", "startTime": start, "endTime": end}
+        self.write("drain.json", {"apiVersion": "portolan.dev/v1alpha1", "kind": "Drain", "metadata": {"name": "later"}, "spec": spec})
+        self.portolan("policy apply -f drain.json")
+        expect(True, False)
+        expect(True, True)
+
+    def test_the_backends_of_a_split_inherit_a_drain_behind_the_gateway(self):
         parent = {"group": "", "kind": "Service", "name": "shop"}
-        route = gateway_object("GRPCRoute", "shop", parentRefs=[parent], rules=[{"backendRefs": [{"name": "cart", "port": 8080}]}])
-        self.write("east/shop.json", [route, *service("shop.shop", []), *service("cart.shop", [])])
-        self.start_all()
+        backends = [{"name": name, "port": 8080, "weight": weight} for name, weight in (("cart", 3), ("cart-canary", 1))]
+        route = gateway_object("GRPCRoute", "shop", parentRefs=[parent], rules=[{"backendRefs": backends}])
+        self.write("east/shop.json", [route, *(it for name in ("shop", "cart", "cart-canary") for it in service(f"{name}.shop", []))])
+        self.write("west/cart.json", service("cart.shop", self.west, offset=100))
+        self.write("west/canary.json", service("cart-canary.shop", [self.pod(it, f"canary-{it}") for it in ZONES[2:]]))
+        self.start_plane("east")
+        self.start_replicas("west")
+        for zone in ZONES:
+            self.start_gateway(zone)
         routed, direct = self.dial("xds:///shop.shop"), self.dial("xds:///cart.shop")
-        self.expect(routed, *WEST)
+        self.expect(routed, *WEST, *(f"canary-{it}" for it in WEST))
         with self.no_failed_call(routed):
             self.portolan("drain zone=west-a --service shop.shop --reason test --over 0s --force --wait")
-        self.assertEqual((set(calls(routed)), set(calls(direct))), ({"west-b:grpc"}, set(WEST)))
+        self.assertEqual((set(calls(routed)), set(calls(direct))), ({"west-b:grpc", "canary-west-b:grpc"}, set(WEST)))
+
+    def test_two_replicas_move_from_a_hand_written_gateway(self):
+        self.write_topology({"west": [f"{ENVOYS['west-a']}:15443"]})
+        route = gateway_object("GRPCRoute", "cart", parentRefs=[{"name": "edge"}], rules=TO_CART)
+        self.write("west/edge.json", [EDGE, route])
+        self.start_plane("east")
+        self.start_replicas("west")
+        self.start_envoy("west-a", "client", "--gateway=shop/edge")
+        channel = self.dial("xds:///cart.shop")
+        self.expect(channel, "west-a:grpc")
+        for zone in ("east-a", "west-b"):
+            self.start_gateway(zone)
+        self.write_topology({"west": [f"{ENVOYS['west-b']}:15443"]})
+        self.expect(channel, *WEST)
+        with self.no_failed_call(channel):
+            self.kill("west-a")
+            self.kill("west-second")
+            self.write("west/stock.json", service("stock.shop", self.west))
+            self.expect(self.dial("xds:///stock.shop"), *WEST)
 
     def test_the_workloads_ca_cannot_issue_a_gateways_identity(self):
         self.issue("workloads")
@@ -167,9 +207,7 @@ class Networks(Lab):
     def test_a_hand_written_gateway_is_used_for_what_it_routes(self):
         self.write_topology({"west": [f"{ENVOYS['west-a']}:15443"]})
         self.write("east/cart.json", service("cart.shop", [self.pod("east-a")]))
-        listeners, addresses = [{"name": "calls", "port": 15443, "protocol": "HTTP"}], [{"value": ENVOYS["west-a"]}]
-        edge = gateway_object("Gateway", "edge", gatewayClassName="portolan", listeners=listeners, addresses=addresses)
-        self.write("west/edge.json", edge)
+        self.write("west/edge.json", EDGE)
         for cluster in PLANES:
             self.start_plane(cluster)
         self.policy(locality={"failback": {"holdDown": "0s", "ramp": "0s"}})
@@ -184,19 +222,23 @@ class Networks(Lab):
         with self.no_failed_call(channel):
             self.portolan(f"{drain} --force")
             self.expect(channel, "east-a:grpc")
-            rules = [{"backendRefs": [{"name": "cart", "port": 8080}]}]
-            self.write("west/route.json", gateway_object("GRPCRoute", "cart", parentRefs=[{"name": "edge"}], rules=rules))
+            self.write("west/route.json", gateway_object("GRPCRoute", "cart", parentRefs=[{"name": "edge"}], rules=TO_CART))
             self.expect(channel, "west-a:grpc")
         self.expect(self.dial("xds:///cart.shop:8081"), "east-a:admin")
 
         short, note = self.dial("xds:///cart"), "only when dialed as cart.shop"
         self.expect(short, "west-a:grpc")
-        route = gateway_object("GRPCRoute", "cart", parentRefs=[{"name": "edge"}], hostnames=["cart.shop"], rules=rules)
+        route = gateway_object("GRPCRoute", "cart", parentRefs=[{"name": "edge"}], hostnames=["cart.shop"], rules=TO_CART)
         self.write("west/route.json", route)
         self.expect(short, "east-a:grpc")
         self.expect(channel, "west-a:grpc")
         self.until(lambda: self.assertIn(note, self.portolan("status")))
         self.assertIn(note, self.portolan("what-if --lose cluster=east --service cart.shop", check=False))
         self.write("east/cart.json", service("cart.shop", self.pods[2:], ports=["grpc"]))
+        unmatched = "dials a name that a gateway's routes do not match"
         with self.no_failed_call(short):
-            self.until(lambda: self.assertIn("no gateway's route matches", self.portolan("policy get Drain/cluster-east -o json")))
+            self.until(lambda: self.assertIn(unmatched, self.portolan("policy get Drain/cluster-east -o json")))
+            self.assertIn("no endpoints", self.portolan("what-if --lose cluster=east --service cart.shop", check=False))
+            self.assertIn("ask east about its clients", self.portolan("what-if --demand 2x --service cart.shop", "west", check=False))
+            self.portolan("undrain cluster=east")
+            self.assertIn(unmatched, self.portolan(drain, check=False))

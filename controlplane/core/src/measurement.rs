@@ -23,7 +23,7 @@ const MAX_FINDINGS: usize = 4;
 pub type Measurements = BTreeMap<(String, ClusterName), (Instant, Measurement)>;
 
 /// The calls that a Drain should move.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Subject {
     pub scope: Scope,
     services: Option<BTreeSet<ServiceId>>,

@@ -8,32 +8,23 @@ use portolan_topology::view::Liveness;
 
 use super::assemble::Assembled;
 use super::call::can_use;
-use super::core::PlanKey;
+use super::core::Key;
 use super::inputs::Inputs;
 use super::ports::{self, Reference};
 use super::served::NameScope;
-use crate::networks::{Inbound, Obstacle, behind_gateways};
+use crate::networks::Obstacle;
 
-pub(super) fn restrict(
-    inputs: &Inputs,
-    key: &PlanKey,
-    is_unmatched: bool,
-    assembled: &mut Assembled,
-    policy: &mut Effective,
-) {
+pub(super) fn restrict(inputs: &Inputs, key: &Key, assembled: &mut Assembled, policy: &mut Effective) {
     let Inputs { networks, topology, .. } = inputs;
     if networks.clusters.is_empty() {
         return;
     }
     let Some(reference) = Reference::find(inputs, &key.service, key.port) else { return };
-    let obstacles = networks.obstacles(topology, &key.service, reference.numbers(inputs, &key.service));
+    let (from, numbers) = (&key.client.cluster, reference.numbers(inputs, &key.service));
+    let obstacles = networks.obstacles(topology, &key.service, numbers, key.is_unmatched.then_some(from));
     policy.no_gateway = obstacles.keys().cloned().collect();
-    let from = &key.client.cluster;
     let hostnames = networks.hostnames(topology, from, &key.service).filter(|_| key.scope == NameScope::Federation);
     policy.gateway_hostnames = hostnames.map(|(_, names)| names.clone()).collect();
-    let by_name =
-        behind_gateways(topology, from).filter(|to| is_unmatched && networks.inbound(&to.name) == Inbound::Routes);
-    policy.no_gateway.extend(by_name.map(|to| (from.clone(), to.name.clone())));
     let view = &assembled.view;
     let is_usable =
         |to: &Locality| view.liveness_of(&to.cluster) != Liveness::Failed && can_use(topology, policy, &key.client, to);
@@ -52,7 +43,7 @@ pub(super) fn restrict(
 /// A sentence for each port of `service` that this cluster's clients cannot call in a cluster whose gateways lack a route.
 pub(super) fn notes(inputs: &Inputs, service: &ServiceId) -> Vec<String> {
     let note = |to: &ClusterName, port: u16| {
-        let obstacles = inputs.networks.obstacles(&inputs.topology, service, [(to, port)]);
+        let obstacles = inputs.networks.obstacles(&inputs.topology, service, [(to, port)], None);
         let obstacle =
             obstacles.get(&(inputs.cluster.clone(), to.clone())).filter(|it| **it == Obstacle::NotAdmitted)?;
         Some(format!("port {port} cannot fail over to {to}: {}", obstacle.describe(&inputs.cluster, to)))

@@ -282,7 +282,7 @@ impl LiveCatalog {
     /// A snapshot of everything that plans are made from, and the catalog's time.
     #[doc(hidden)]
     pub fn planner(&self) -> (Planner, Duration) {
-        (self.read(|core| core.planner.clone()), self.clock.now())
+        (self.read(|core| core.snapshot()), self.clock.now())
     }
 
     /// Reports every change of what is served to `observer`.

@@ -14,7 +14,7 @@ use portolan_topology::topology::Topology;
 use super::arrivals::Arrivals;
 use super::assemble::{Assembled, Waiting, assemble_via, listed_regions};
 use super::call::RouteTable;
-use super::core::{PlanKey, timestamp};
+use super::core::{Key, PlanKey, timestamp};
 use super::crossing;
 use super::distinct::{Duplicate, has_duplicates, keep_nearest};
 use super::drain_history::DrainHistory;
@@ -101,6 +101,8 @@ pub struct Planner {
     pub(super) wall: (Duration, Duration),
     /// The routes of this cluster's clients. Only predictions read them: a subscription names the dialed service itself.
     pub(super) routes: Arc<RouteTable>,
+    /// The services that a client calls under an [unmatched](super::call::Call::is_unmatched) name. Only a snapshot has them.
+    pub(super) unmatched: BTreeSet<ServiceId>,
     pub(super) drain_history: Arc<DrainHistory>,
     /// The index of the policy in `inputs`.
     index: Arc<Index>,
@@ -109,8 +111,8 @@ pub struct Planner {
 impl Planner {
     pub(super) fn new(inputs: Inputs, now: Duration) -> Self {
         let index = Arc::new(inputs.policy.as_deref().map(Index::of).unwrap_or_default());
-        let (findings, controls, arrivals, drain_history) = Default::default();
-        Self { inputs, findings, controls, arrivals, wall: (now, now), routes: Arc::default(), drain_history, index }
+        let (findings, controls, arrivals, routes, unmatched, drain_history) = Default::default();
+        Self { inputs, findings, controls, arrivals, wall: (now, now), routes, unmatched, drain_history, index }
     }
 
     /// Replaces the policy objects, and returns an index of those that changed.
@@ -137,30 +139,8 @@ impl Planner {
         relevant.map(|set| set.inherited(backend, (service, port), timestamp(self.wall_at(now)))).unwrap_or_default()
     }
 
-    pub(super) fn prepare(&self, key: &PlanKey, now: Duration, waiting: Waiting) -> Prepared {
-        self.prepare_via(key, None, now, waiting)
-    }
-
-    /// Like [`Planner::prepare`], for the calls that a route of `dialed` sends to the service of `key`.
-    pub(super) fn prepare_via(
-        &self,
-        key: &PlanKey,
-        dialed: Option<&ServicePort>,
-        now: Duration,
-        waiting: Waiting,
-    ) -> Prepared {
-        self.prepare_named(key, dialed, false, now, waiting)
-    }
-
-    /// Like [`Planner::prepare_via`], for a name that may be [unmatched](super::call::Call::is_unmatched).
-    pub(super) fn prepare_named(
-        &self,
-        key: &PlanKey,
-        dialed: Option<&ServicePort>,
-        is_unmatched: bool,
-        now: Duration,
-        waiting: Waiting,
-    ) -> Prepared {
+    pub(super) fn prepare(&self, key: &Key, now: Duration, waiting: Waiting) -> Prepared {
+        let dialed = key.via.as_ref().map(|via| &via.dialed);
         let Inputs { cluster, topology, .. } = &self.inputs;
         let port = port_name(&self.inputs, key);
         let mut policy = match dialed {
@@ -180,7 +160,7 @@ impl Planner {
             policy.drains.extend(services().flat_map(|service| self.controls.overrides.drains(service)));
         }
         let mut assembled = assemble_via(&self.inputs, key, dialed, waiting);
-        crossing::restrict(&self.inputs, key, is_unmatched, &mut assembled, &mut policy);
+        crossing::restrict(&self.inputs, key, &mut assembled, &mut policy);
         let sharded = assembled.endpoints.values().flatten().any(|endpoint| endpoint.shard.is_some());
         let Controls { defaults, old_cluster, overrides } = &self.controls;
         let modes = policy.resolve_modes(*defaults, *old_cluster, sharded);
@@ -227,7 +207,7 @@ impl Planner {
         }
         let key = PlanKey { scope: NameScope::Federation, ..key.clone() };
         let network = |name: &ClusterName| topology.cluster(name).map(|cluster| &cluster.network);
-        let loads = self.prepare(&key, now, Waiting::Counted).solve(topology).loads();
+        let loads = self.prepare(&key.into(), now, Waiting::Counted).solve(topology).loads();
         let remote = |load: &Load| {
             let counts = |source: &ClusterName| {
                 let forwarded = network(source) != network(cluster);
@@ -240,7 +220,7 @@ impl Planner {
     }
 
     pub(super) fn basis(&self, key: &PlanKey, further_regions: usize, now: Duration) -> Basis {
-        let mut prepared = self.prepare(key, now, Waiting::Counted);
+        let mut prepared = self.prepare(&key.clone().into(), now, Waiting::Counted);
         let mut loads = prepared.solve(&self.inputs.topology).loads();
         if prepared.policy.modes.capacity == Mode::Observe {
             // The plan ignores the estimates, but they are shown.

@@ -8,9 +8,8 @@ use portolan_topology::names::{ClusterName, Locality, ServiceId};
 use super::assemble::Waiting;
 use super::call::Leg;
 use super::call::legs::Legs;
-use super::core::PlanKey;
+use super::core::Key;
 use super::planner::Planner;
-use super::served::PortRef;
 use super::usage::{Usage, Usages};
 use super::what_if::split_flows;
 
@@ -109,13 +108,8 @@ impl Planner {
     /// The flows of all sources, as they are planned for the clients of `cluster`.
     fn flows(&self, leg: &Leg, cluster: &ClusterName, now: Duration) -> Option<Vec<(Locality, Locality, f64)>> {
         let topology = &self.inputs.topology;
-        let prepare = |Leg { query, routed, .. }: &Leg| {
-            let (PortRef::Number(port), Some(client)) = (&query.port, topology.locality(cluster, None)) else {
-                return None;
-            };
-            let key = PlanKey { service: query.service.clone(), port: *port, scope: query.scope, client };
-            Some(self.prepare_via(&key, routed.as_ref().map(|it| &it.dialed), now, Waiting::Counted))
-        };
+        let prepare =
+            |leg: &Leg| Some(self.prepare(&Key::of(leg, topology.locality(cluster, None)?)?, now, Waiting::Counted));
         let (mut own, mut flows) = (prepare(leg)?, Vec::new());
         if let Some(stable) = leg.stable() {
             flows = split_flows(&prepare(&stable)?, &own, topology, &|_| true).concat();

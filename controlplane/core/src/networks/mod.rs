@@ -57,6 +57,9 @@ pub struct Gateways {
     pub routed: BTreeSet<(ServicePort, ServicePort)>,
     /// Whether its network gateway applies the policy that other clusters' `routed` backends inherit.
     pub inherits: bool,
+    /// Those of them whose configuration it has ACKed.
+    #[serde(skip)]
+    pub inherited: BTreeSet<(ServicePort, ServicePort)>,
     /// The ports for which clients use [`Destination::is_alternate`].
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub alternate: BTreeSet<ServicePort>,
@@ -107,9 +110,9 @@ impl fmt::Display for Destination {
     }
 }
 
-/// Reads `SERVICE:PORT`.
+/// Reads `SERVICE:PORT`. A port has one spelling, without a sign or leading zeros.
 pub fn parse_port(text: &str) -> Option<ServicePort> {
-    let (service, port) = text.split_once(':')?;
+    let (service, port) = text.split_once(':').filter(|(_, port)| !port.starts_with(['0', '+']))?;
     Some(ServicePort { service: service.parse().ok()?, port: port.parse().ok()? })
 }
 
@@ -119,6 +122,8 @@ pub enum Obstacle {
     NotAdmitted,
     /// The client's cluster has no network gateway that reaches the destination's.
     Unreachable,
+    /// Hand-written gateways do not route the name that a client dials.
+    Unmatched,
 }
 
 impl Obstacle {
@@ -126,6 +131,7 @@ impl Obstacle {
         match self {
             Self::NotAdmitted => format!("the gateways of {to} have no route for it"),
             Self::Unreachable => format!("no network gateway of {from} reaches that of {to}"),
+            Self::Unmatched => format!("a client in {from} dials a name that a gateway's routes do not match"),
         }
     }
 }
@@ -171,6 +177,18 @@ impl Networks {
         similar.into_iter().find_map(|it| self.outbound.get(&it))
     }
 
+    /// Whether calls to `backend` may get to `cluster`, which is on another network, without the policy of `dialed`.
+    pub fn loses_route(&self, cluster: &ClusterName, backend: &ServiceId, dialed: &ServicePort) -> bool {
+        let Some(gateways) = self.clusters.get(cluster).filter(|it| it.inherits) else { return true };
+        let first = Destination::new(cluster.clone(), ServicePort { service: backend.clone(), port: 0 });
+        let all = self.outbound.range(first..).map(|(destination, _)| destination);
+        let mut all = all.take_while(|it| it.cluster == *cluster && it.port.service == *backend).peekable();
+        let keeps_route = |it: &Destination| {
+            it.dialed.as_ref() == Some(dialed) && gateways.inherited.contains(&(it.port.clone(), dialed.clone()))
+        };
+        all.peek().is_some() && !all.any(keeps_route)
+    }
+
     /// The clusters whose hand-written Gateways route only some names to `service`, with those names.
     pub fn hostnames<'a>(
         &'a self,
@@ -187,12 +205,14 @@ impl Networks {
         self.inbound(to) == Inbound::Managed && !self.clusters.get(from).is_some_and(|it| it.reaches.contains(to))
     }
 
-    /// What keeps the clients of each cluster from calling `service` in each other one. `numbers` has its port there.
+    /// What keeps the clients of each cluster from calling `service` in each other one. `numbers` has its port there, and
+    /// the clients in `unmatched_in` dial a name that hand-written gateways do not route.
     pub fn obstacles<'a>(
         &self,
         topology: &Topology,
         service: &ServiceId,
         numbers: impl IntoIterator<Item = (&'a ClusterName, u16)>,
+        unmatched_in: Option<&ClusterName>,
     ) -> BTreeMap<(ClusterName, ClusterName), Obstacle> {
         let mut found = BTreeMap::new();
         for (name, port) in numbers {
@@ -200,10 +220,16 @@ impl Networks {
             let Some(to) = topology.cluster(name).filter(|it| !it.gateways.is_empty()) else { continue };
             let is_admitted = gateways.admitted.contains(&ServicePort { service: service.clone(), port });
             for from in topology.clusters().filter(|from| from.network != to.network) {
-                if !is_admitted || self.is_unreachable(&from.name, name) {
-                    let obstacle = if is_admitted { Obstacle::Unreachable } else { Obstacle::NotAdmitted };
-                    found.insert((from.name.clone(), name.clone()), obstacle);
-                }
+                let obstacle = if !is_admitted {
+                    Obstacle::NotAdmitted
+                } else if self.is_unreachable(&from.name, name) {
+                    Obstacle::Unreachable
+                } else if gateways.inbound == Inbound::Routes && unmatched_in == Some(&from.name) {
+                    Obstacle::Unmatched
+                } else {
+                    continue;
+                };
+                found.insert((from.name.clone(), name.clone()), obstacle);
             }
         }
         found

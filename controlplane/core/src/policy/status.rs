@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use super::agreement::Mismatch;
 use super::drain::progress::{Measured, Phase, Progress, drains_since, progress};
-use super::drain::reach::Callers;
+use super::drain::reach::{Callers, Stranded};
 use crate::catalog::model::Inputs;
 use crate::measurement::Findings;
 
@@ -237,7 +237,9 @@ fn drained(spec: &DrainSpec, progress: &Progress, programmed: &Condition) -> Con
     let (measured, partial) = (&progress.measured, spec.percent < 100);
     match progress.phase {
         Phase::Complete if !progress.stranded.is_empty() => {
-            let services: Vec<_> = progress.stranded.iter().map(ToString::to_string).collect();
+            let with_reasons =
+                |it: &Stranded| it.obstacles.iter().fold(it.to_string(), |text, why| format!("{text}: {why}"));
+            let services: Vec<_> = progress.stranded.iter().map(with_reasons).collect();
             no(
                 "NothingElse",
                 Some(format!("still serving, for lack of other ready endpoints: {}", services.join(", "))),

@@ -1,6 +1,7 @@
 //! The stage for calls between networks. It configures the network gateway's Envoys, gossips what this cluster's gateways
 //! have ACKed, and gives the catalog the state of all clusters' gateways.
 
+mod drained;
 mod ports;
 mod probes;
 mod records;
@@ -17,22 +18,23 @@ use portolan_core::catalog::details::Details;
 use portolan_core::catalog::exports::Exports;
 use portolan_core::gateway::snapshot::Snapshot;
 use portolan_core::networks::{Destination, Gateways, Inbound, Networks, behind_gateways};
+use portolan_core::overrides::Active;
 use portolan_core::retained::Retained;
 use portolan_core::tasks::{self, Tasks, changed};
+use portolan_federation::Federation;
 use portolan_federation::disk::Disk;
 use portolan_federation::exchange::{self, Entries};
 use portolan_federation::model::Wanted;
 use portolan_federation::net::Net;
-use portolan_federation::{Federation, clock};
 use portolan_kube::source::Changes;
-use portolan_topology::names::{ClusterName, ServicePort, ZoneName};
-use portolan_topology::policy::model::{PolicyObject, PolicySet};
+use portolan_topology::names::{ClusterName, ServiceId, ServicePort};
+use portolan_topology::policy::model::PolicySet;
 use portolan_topology::topology::{Cluster, Topology};
 use portolan_xds::resources::gateway::envoys::{Envoy, Role};
 use portolan_xds::resources::gateway::network::{NetworkPlan, Tunnels};
 use portolan_xds::xds::server::XdsServer;
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, interval, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
 
 use self::probes::Target;
@@ -41,7 +43,7 @@ use self::state::State;
 
 /// The shortest pause between two steps. A step passes over all services, so changes are batched.
 const PAUSE: Duration = Duration::from_millis(25);
-/// The longest, which bounds how late ports and Envoys expire, and a scheduled drain moves clients between Envoys.
+/// The longest, which bounds how late ports and Envoys expire.
 const TICK: Duration = Duration::from_secs(60);
 
 pub(crate) struct Inputs {
@@ -54,6 +56,7 @@ pub(crate) struct Inputs {
     pub(crate) catalog: Arc<LiveCatalog>,
     pub(crate) federation: Arc<Federation>,
     pub(crate) xds: XdsServer,
+    pub(crate) overrides: watch::Receiver<Arc<Active>>,
     pub(crate) tunneled: watch::Receiver<BTreeMap<String, Instant>>,
 }
 
@@ -65,8 +68,8 @@ pub(crate) fn start(inputs: Inputs, net: Arc<dyn Net>, disk: Arc<dyn Disk>) -> A
     let policy = inputs.federation.policy().applied();
     let mut stage =
         Stage { inputs, retained, state, policy, wanted, records, remote, networks, targets, services, tunnels, sent };
-    stage.step();
-    tasks::spawn("networks", stage.run(net))
+    let due = stage.step();
+    tasks::spawn("networks", stage.run(net, due))
 }
 
 struct Stage {
@@ -89,11 +92,11 @@ struct Stage {
 }
 
 impl Stage {
-    async fn run(mut self, net: Arc<dyn Net>) {
+    async fn run(mut self, net: Arc<dyn Net>, mut due: Instant) {
         let (sender, mut rounds) = mpsc::channel(1);
         let _probes =
             Tasks::current().spawn_finite("gateway probes", probes::run(net, self.targets.subscribe(), sender));
-        let (mut role, mut ticks) = (self.inputs.federation.exchange().role(), interval(TICK));
+        let mut role = self.inputs.federation.exchange().role();
         let mut rerouted = self.inputs.xds.services().diverted();
         loop {
             let is_news = tokio::select! {
@@ -103,6 +106,7 @@ impl Stage {
                 }
                 () = changed(&mut self.wanted), if self.state.has_envoys() => true,
                 () = changed(&mut self.policy), if self.state.has_envoys() => true,
+                () = changed(&mut self.inputs.overrides), if self.state.has_envoys() => true,
                 () = changed(&mut self.inputs.topology) => true,
                 () = changed(&mut self.inputs.tunneled) => true,
                 () = self.tunnels.changed() => true,
@@ -111,11 +115,11 @@ impl Stage {
                 () = self.inputs.xds.envoys().changed() => true,
                 () = self.retained.changed() => true,
                 Some(()) = OptionFuture::from(self.services.as_mut().map(Services::changed)) => true,
-                _ = ticks.tick() => true,
+                () = sleep_until(due) => true,
             };
             if is_news {
                 let began = Instant::now();
-                self.step();
+                due = self.step();
                 sleep(PAUSE.max(began.elapsed())).await;
             }
         }
@@ -133,7 +137,8 @@ impl Stage {
         any || !before.is_empty()
     }
 
-    fn step(&mut self) {
+    /// Returns when the next one is due, if no input changes.
+    fn step(&mut self) -> Instant {
         let (topology, now) = (self.inputs.topology.borrow_and_update().clone(), Instant::now());
         let (envoys, others) = (self.inputs.xds.envoys().all(), self.retained.others());
         let listed = topology.cluster(&self.inputs.cluster).map_or(&[][..], |own| &own.gateways);
@@ -152,16 +157,8 @@ impl Stage {
         let unconfirmed =
             behind.iter().copied().filter(|it| networks.clusters.get(&it.name).is_some_and(|it| it.has_unconfirmed));
         peers.extend(unconfirmed.map(|cluster| cluster.name.clone()));
-        let exchange = self.inputs.federation.exchange();
-        let is_publisher = *exchange.role().borrow() == exchange::Role::Publisher;
-        let tunneled = self.inputs.tunneled.borrow_and_update().clone().into_iter().filter(|(_, at)| now < *at + TICK);
-        self.state.tunneled = tunneled.map(|(name, _)| name).collect();
-        if let Some(client) = topology.locality(&self.inputs.cluster, None) {
-            let all = others.iter().flat_map(|other| &other.tunneled).chain(&self.state.tunneled);
-            let switched =
-                self.tunnels.update(self.inputs.xds.services(), &client, all.filter(|_| is_publisher).collect());
-            self.state.alternate = &self.state.alternate ^ &switched;
-        }
+        let is_publisher = *self.inputs.federation.exchange().role().borrow() == exchange::Role::Publisher;
+        self.switch_tunnels(&topology, &others, is_publisher);
         if is_publisher {
             let wanted = others.iter().flat_map(|other| &other.wanted).chain(&self.state.wanted);
             let held = others.iter().flat_map(|other| &other.held).chain(&self.state.held);
@@ -173,30 +170,27 @@ impl Stage {
         self.targets.send_replace(self.state.targets(&peers));
 
         let own = Some(self.state.published(&others, listed)).filter(|own| own.inbound != Inbound::Unknown);
-        exchange.gossip(records::TOPIC, own.as_ref().map(records::encode).unwrap_or_default());
+        self.inputs.federation.exchange().gossip(records::TOPIC, own.as_ref().map(records::encode).unwrap_or_default());
         networks.clusters.extend(own.map(|own| (self.inputs.cluster.clone(), own)));
-        networks.outbound = self.state.outbound(&self.drained_zones(&topology));
+        let (policy, wall) = (self.policy.borrow().clone(), self.inputs.federation.clock().now());
+        let drained = drained::zones(&topology, &self.inputs.cluster, &policy, &self.inputs.overrides.borrow(), wall);
+        networks.outbound = self.state.outbound(&drained);
         if *self.networks != networks {
             self.networks = Arc::new(networks);
             self.inputs.catalog.set_networks(self.networks.clone());
         }
         self.configure(topology, peers, &envoys);
+        now + drained::next_change(&policy, wall).map_or(TICK, |at| at.duration_since(wall).unsigned_abs().min(TICK))
     }
 
-    /// The zones of this cluster that are fully drained for all services.
-    fn drained_zones(&self, topology: &Topology) -> BTreeSet<ZoneName> {
-        let (policy, now) = (self.policy.borrow(), clock::now());
-        let drains = policy
-            .objects
-            .values()
-            .filter_map(|it| if let PolicyObject::Drain(it) = &it.object { Some(&it.spec) } else { None });
-        let drains = Vec::from_iter(drains.filter(|it| {
-            let is_due = it.start_time.is_none_or(|start| start <= now) && it.end_time.is_none_or(|end| now < end);
-            it.services.is_none() && it.percent == 100 && is_due
-        }));
-        let zones = topology.cluster(&self.inputs.cluster).into_iter().flat_map(|own| &own.zones);
-        let localities = zones.filter_map(|zone| topology.locality(&self.inputs.cluster, Some(zone)));
-        localities.filter(|it| drains.iter().any(|drain| drain.scope.contains(it))).filter_map(|it| it.zone).collect()
+    /// Shares this replica's tunnels. The publisher moves the clients of those whose pods should get no new calls.
+    fn switch_tunnels(&mut self, topology: &Topology, others: &[State], is_publisher: bool) {
+        let tunneled = self.inputs.tunneled.borrow_and_update().clone().into_iter();
+        self.state.tunneled = tunneled.filter(|(_, at)| at.elapsed() < TICK).map(|(name, _)| name).collect();
+        let Some(client) = topology.locality(&self.inputs.cluster, None) else { return };
+        let all = others.iter().flat_map(|other| &other.tunneled).chain(&self.state.tunneled).filter(|_| is_publisher);
+        let switched = self.tunnels.update(self.inputs.xds.services(), &client, all.collect());
+        self.state.switch(&switched);
     }
 
     fn merge(&mut self, listed: &[String], envoys: &BTreeMap<u64, Envoy>, others: &[State]) {
@@ -229,19 +223,20 @@ impl Stage {
         peers: &[ClusterName],
     ) -> BTreeSet<Destination> {
         let (wanted, mut found) = (self.wanted.borrow_and_update(), BTreeSet::new());
-        let mut routed: BTreeMap<ServicePort, Vec<ServicePort>> = BTreeMap::new();
+        // A backend's port may have another number in another cluster.
+        let mut routed: BTreeMap<ServiceId, Vec<ServicePort>> = BTreeMap::new();
         for (backend, service, port) in self.inputs.xds.services().backends() {
             let [first, last] = [u16::MIN, u16::MAX].map(|port| ServicePort { service: service.clone(), port });
             let dialed =
                 wanted.range(first..=last).map(|(it, _)| it).filter(|it| port.is_none_or(|port| it.port == port));
-            routed.entry(backend).or_default().extend(dialed.cloned());
+            routed.entry(backend.service).or_default().extend(dialed.cloned());
         }
         for peer in peers.iter().filter_map(|name| topology.cluster(name)).filter(|_| self.state.has_envoys()) {
             let admitted = &networks.clusters[&peer.name].admitted;
             let ports =
                 wanted.iter().filter(|(port, regions)| regions.contains(&peer.region) && admitted.contains(port));
             for (port, _) in ports {
-                let dialed = routed.get(port).into_iter().flatten().map(Some).chain([None]);
+                let dialed = routed.get(&port.service).into_iter().flatten().map(Some).chain([None]);
                 found.extend(dialed.map(|dialed| networks.destination(&peer.name, port, dialed)));
             }
         }

@@ -1,7 +1,7 @@
 //! The gossip records of a cluster's gateways: one for each admitted service with its ports, one for each service's host
 //! names and for each routed backend, and a summary. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use portolan_core::networks::{Gateways, parse_port};
@@ -14,13 +14,17 @@ pub(super) const TOPIC: &str = "gateways";
 const SUMMARY: &str = "~summary";
 const HOSTNAMES: &str = "~hostnames/";
 const ROUTED: &str = "~routed/";
+const INHERITED: &str = "~inherited/";
 
 pub(super) fn encode(gateways: &Gateways) -> Entries {
     let mut services: BTreeMap<&ServiceId, Vec<u16>> = BTreeMap::new();
     gateways.admitted.iter().for_each(|it| services.entry(&it.service).or_default().push(it.port));
     let records = services.into_iter().map(|(service, ports)| (service.to_string(), json!(ports)));
     let hostnames = gateways.hostnames.iter().map(|(service, names)| (format!("{HOSTNAMES}{service}"), json!(names)));
-    let routed = gateways.routed.iter().map(|(backend, dialed)| (format!("{ROUTED}{backend}@{dialed}"), json!(true)));
+    let routed =
+        [(ROUTED, &gateways.routed), (INHERITED, &gateways.inherited)].into_iter().flat_map(|(prefix, all)| {
+            all.iter().map(move |(backend, dialed)| (format!("{prefix}{backend}@{dialed}"), json!(true)))
+        });
     records
         .chain(hostnames)
         .chain(routed)
@@ -37,14 +41,16 @@ pub(super) fn decode(entries: &Entries) -> Option<Gateways> {
     let hostnames = entries.iter().filter_map(|(key, names)| {
         Some((key.strip_prefix(HOSTNAMES)?.parse().ok()?, serde_json::from_slice(names).ok()?))
     });
-    let routed = entries.keys().filter_map(|key| {
-        let (backend, dialed) = key.strip_prefix(ROUTED)?.split_once('@')?;
-        parse_port(backend).zip(parse_port(dialed))
-    });
     Some(Gateways {
         hostnames: hostnames.collect(),
-        routed: routed.collect(),
+        routed: routes(entries, ROUTED),
+        inherited: routes(entries, INHERITED),
         admitted: Arc::new(admitted.flatten().collect()),
         ..serde_json::from_slice(entries.get(SUMMARY)?).ok()?
     })
+}
+
+fn routes(entries: &Entries, prefix: &str) -> BTreeSet<(ServicePort, ServicePort)> {
+    let pairs = entries.keys().filter_map(|key| key.strip_prefix(prefix)?.split_once('@'));
+    pairs.filter_map(|(backend, dialed)| parse_port(backend).zip(parse_port(dialed))).collect()
 }

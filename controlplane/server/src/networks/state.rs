@@ -46,7 +46,10 @@ pub(super) struct State {
     pub(super) tunneled: BTreeSet<String>,
     /// See [`Gateways::alternate`].
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    pub(super) alternate: BTreeSet<ServicePort>,
+    alternate: BTreeSet<ServicePort>,
+    /// How often `alternate` has changed. A new publisher continues from the last change.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    switches: Option<u64>,
     /// This cluster's `gateways` in the topology, when its network gateway was last known to be there.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     confirmed: Vec<String>,
@@ -66,6 +69,8 @@ struct Acked {
     admitted: BTreeSet<ServicePort>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     hostnames: Hostnames,
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    inherited: BTreeSet<(ServicePort, ServicePort)>,
     outbound: BTreeSet<u16>,
     /// The `gateways` for which a Gateway's `admitted` holds. 0.1.2 stored none.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -130,9 +135,9 @@ impl Envoy {
     }
 }
 
-/// Other clusters cannot choose an Envoy, so a port is admitted only if all have it.
-fn common<'a>(all: impl IntoIterator<Item = &'a Acked>) -> BTreeSet<ServicePort> {
-    all.into_iter().map(|it| it.admitted.clone()).reduce(|a, b| &a & &b).unwrap_or_default()
+/// Other clusters cannot choose an Envoy, so only what all have counts.
+fn common<'a, T: Ord + Clone + 'a>(all: impl Iterator<Item = &'a BTreeSet<T>>) -> BTreeSet<T> {
+    all.cloned().reduce(|a, b| &a & &b).unwrap_or_default()
 }
 
 fn union<'a>(all: impl IntoIterator<Item = &'a Hostnames>) -> Hostnames {
@@ -155,6 +160,9 @@ impl State {
     ) {
         for other in others {
             self.ports.adopt(&other.ports);
+            if other.switches > self.switches {
+                (self.switches, self.alternate) = (other.switches, other.alternate.clone());
+            }
             if other.confirmed == listed {
                 self.confirmed.clone_from(&other.confirmed);
             }
@@ -174,13 +182,14 @@ impl State {
         let addresses = Vec::from_iter(listed.iter().filter_map(|gateway| HostPort::parse(gateway, None).ok()));
         let is_listed =
             |ip: &IpAddr, port: u16| addresses.iter().any(|it| it.port == port && it.host.parse() == Ok(*ip));
-        for (role, zone, Carried { inbound, hostnames, outbound, addresses: own }) in streams {
+        for (role, zone, Carried { inbound, inherited, hostnames, outbound, addresses: own }) in streams {
             let is_called = |port: u16| matches!(role, Role::Network(_)) || addresses.iter().any(|it| it.port == port);
             let ports = Vec::from_iter(inbound.iter().filter(|(port, _)| is_called(**port)));
             let mut acked = Acked {
                 connected: true,
                 admitted: ports.iter().flat_map(|(_, admitted)| admitted.iter().cloned()).collect(),
                 hostnames: union(ports.iter().filter_map(|(port, _)| hostnames.get(port))),
+                inherited: inherited.clone(),
                 outbound: outbound.clone(),
                 listed: Some(listed.to_vec()),
                 at_address: ports.iter().any(|(port, _)| own.iter().any(|ip| is_listed(ip, **port))),
@@ -218,6 +227,15 @@ impl State {
         for Envoy { found_at, .. } in self.envoys.values_mut() {
             let kept = |peer: &Cluster| found_at.get(&peer.name).copied().filter(|(at, _)| *at == hash(peer));
             *found_at = peers.iter().map(|peer| (peer.name.clone(), kept(peer).unwrap_or((hash(peer), 0)))).collect();
+        }
+    }
+
+    /// Moves the clients of `ports` to the other port of their gateway, and forgets the ports that no Envoy admits.
+    pub(super) fn switch(&mut self, ports: &BTreeSet<ServicePort>) {
+        if !ports.is_empty() {
+            self.alternate = &self.alternate ^ ports;
+            self.alternate.retain(|port| self.envoys.values().any(|it| it.acked.admitted.contains(port)));
+            *self.switches.get_or_insert(0) += 1;
         }
     }
 
@@ -292,12 +310,14 @@ impl State {
         let gateways = self.gateways.iter().filter(|(_, it)| it.at_address == at_address && !is_confirmed);
         let mut hostnames = union(gateways.clone().map(|(_, it)| &it.hostnames));
         hostnames.retain(|_, names| !names.contains("*"));
+        let used = self.envoys.values().filter(|it| it.health.up == any_is_up).map(|it| &it.acked);
         let (inbound, admitted) = if !self.gateways.is_empty() && !is_confirmed {
             let theirs =
                 |name| others.iter().filter_map(move |it| it.gateways.get::<String>(name)).filter(|it| it.connected);
-            (Inbound::Routes, gateways.flat_map(|(name, own)| common(theirs(name).chain([own]))).collect())
+            let admitted = |(name, own)| common(theirs(name).chain([own]).map(|it| &it.admitted));
+            (Inbound::Routes, gateways.flat_map(admitted).collect())
         } else if self.has_envoys() {
-            (Inbound::Managed, common(self.envoys.values().filter(|it| it.health.up == any_is_up).map(|it| &it.acked)))
+            (Inbound::Managed, common(used.clone().map(|it| &it.admitted)))
         } else {
             (Inbound::Unknown, BTreeSet::new())
         };
@@ -314,6 +334,7 @@ impl State {
             hostnames,
             routed: wanted.filter_map(|it| Some((it.port.clone(), it.dialed.clone()?))).collect(),
             inherits: inbound == Inbound::Managed,
+            inherited: common(used.map(|it| &it.inherited)),
             alternate: self.alternate.clone(),
         }
     }

@@ -268,6 +268,7 @@ impl Pipeline {
             catalog: catalog.clone(),
             federation: federation.clone(),
             xds: xds.clone(),
+            overrides: overrides.active(),
             tunneled: loads.tunneled(),
         };
         let _networks_task = networks::start(networks, net, disk);

@@ -62,10 +62,11 @@ struct Tally {
     earlier: VecDeque<(Instant, [f64; 2])>,
     calling: Callers,
     open: Callers,
-    /// The clusters on other networks that have a zone in the scope. Their gateways choose the zone of a call, and do
-    /// not know what a route's backend inherits.
+    /// The clusters on other networks that have a zone in the scope. Their gateways choose the zone of a call.
     gateways: BTreeSet<ClusterName>,
-    /// Who calls a route's backend there that the drain does not name. The gateways neither move nor count those calls.
+    networks: Arc<Networks>,
+    /// Who calls a backend there that the drain does not name, through gateways that do not know its route. They neither
+    /// move nor count those calls.
     unnamed: Callers,
     /// Who has stopped subscribing to a name that cannot leave the scope. A client's last calls are in no report.
     left: Callers,
@@ -129,7 +130,7 @@ impl DrainMeter {
         &self,
         topology: &Topology,
         cluster: &ClusterName,
-        networks: &Networks,
+        networks: &Arc<Networks>,
         subjects: BTreeMap<String, Subject>,
         reporters: &BTreeSet<u64>,
         leads_to: impl Fn(&Target, &Scope) -> bool,
@@ -154,14 +155,10 @@ impl DrainMeter {
         tallies.retain(|key, _| subjects.contains_key(key));
         for (key, subject) in subjects {
             let zones = behind_gateways(topology, cluster)
-                .filter(|it| !networks.clusters.get(&it.name).is_some_and(|it| it.inherits))
                 .flat_map(|it| it.zones.iter().filter_map(|zone| topology.locality(&it.name, Some(zone))));
             let remote = zones.filter(|zone| subject.scope.contains(zone)).map(|zone| zone.cluster).collect();
-            let (sequence, calls, earlier, calling, open, gateways, unnamed, left) = Default::default();
-            let entry = tallies.entry(key).and_modify(|tally| tally.subject.is_full = subject.is_full);
-            entry
-                .or_insert(Tally { subject, sequence, calls, earlier, calling, open, gateways, unnamed, left })
-                .gateways = remote;
+            let tally = tallies.entry(key).or_insert_with(|| Tally::new(subject.clone()));
+            (tally.subject.is_full, tally.gateways, tally.networks) = (subject.is_full, remote, networks.clone());
         }
         for (key, name, client) in left {
             tallies.entry(key).and_modify(|tally| tally.left.note(short(&name), &short(&client).into()));
@@ -199,6 +196,22 @@ impl Overdue {
 }
 
 impl Tally {
+    fn new(subject: Subject) -> Self {
+        let (sequence, calls, earlier, calling, open, gateways, networks, unnamed, left) = Default::default();
+        Self { subject, sequence, calls, earlier, calling, open, gateways, networks, unnamed, left }
+    }
+
+    /// Notes the backends of `target` whose calls the gateways of `cluster` may send to the scope.
+    fn note_unnamed(&mut self, target: &Target, cluster: &ClusterName, client: &Arc<str>) {
+        let Some(routed) = target.routed.as_ref().filter(|_| self.gateways.contains(cluster)) else { return };
+        for backend in routed.stable.iter().map(|it| &it.service).chain([&target.name.service]) {
+            let inherits = *backend != routed.dialed.service && !self.subject.covers(backend);
+            if inherits && self.networks.loses_route(cluster, backend, &routed.dialed) {
+                self.unnamed.note(&backend.to_string(), client);
+            }
+        }
+    }
+
     fn measure(&mut self, cluster: &ClusterName, silent: &[(Arc<str>, Vec<Arc<str>>)]) -> Measurement {
         let now = Instant::now();
         self.sequence += 1;
@@ -284,12 +297,7 @@ impl MeteredStream {
                 }
                 tally.calls[0] += issued as f64;
                 if !tally.subject.scope.contains(&destination) {
-                    if let Some(Target { name: backend, .. }) = &target
-                        && tally.gateways.contains(&destination.cluster)
-                        && !tally.subject.covers(&backend.service)
-                    {
-                        tally.unnamed.note(&backend.service.to_string(), &self.node);
-                    }
+                    target.iter().for_each(|it| tally.note_unnamed(it, &destination.cluster, &self.node));
                     continue;
                 }
                 tally.calls[1] += issued as f64;

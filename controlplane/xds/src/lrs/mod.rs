@@ -19,4 +19,5 @@ pub mod service;
 pub mod store;
 #[doc(hidden)]
 pub mod traffic;
+mod tunneled;
 mod window;

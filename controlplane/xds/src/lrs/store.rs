@@ -18,12 +18,12 @@ use parking_lot::{Mutex, MutexGuard};
 use portolan_topology::names::{ClusterName, Locality, ServiceId, ServicePort};
 use portolan_topology::topology::Topology;
 use serde::{Deserialize, Serialize};
-use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::feed::{Caller, Input};
 use super::progress::Progress;
 use super::traffic::{self, Counter, Traffic};
+use super::tunneled::Tunneled;
 use super::window::{WINDOW, Window};
 use crate::resources::name::ResourceName;
 use crate::xds_common::budget::{Account, Charge};
@@ -190,8 +190,7 @@ pub struct LoadStore {
     reports: AtomicU64,
     dropped: AtomicU64,
     invalid: AtomicU64,
-    /// The assignments through which a network gateway has forwarded a tunnel, and when it last had one open.
-    tunneled: watch::Sender<BTreeMap<String, Instant>>,
+    pub(super) tunneled: Tunneled,
 }
 
 // `UnwindSafe` is part of the public API. `Charge` prevents the auto impl, but only releases its bytes on drop.
@@ -251,32 +250,12 @@ impl Default for LoadStore {
             reports: AtomicU64::default(),
             dropped: AtomicU64::default(),
             invalid: AtomicU64::default(),
-            tunneled: watch::Sender::default(),
+            tunneled: Tunneled::default(),
         }
     }
 }
 
 impl LoadStore {
-    /// See [`Tunnels`](crate::resources::gateway::network::Tunnels). It is marked as changed when an entry is added.
-    #[doc(hidden)]
-    pub fn tunneled(&self) -> watch::Receiver<BTreeMap<String, Instant>> {
-        self.tunneled.subscribe()
-    }
-
-    /// Envoy counts a tunnel as one open HTTP/1.1 request.
-    fn note_tunnels(&self, Calls { name, dialed, forwarded, reports, .. }: &Calls) {
-        if *forwarded && name.http1 && reports.iter().any(|(_, it)| it.in_progress >= it.issued.max(1)) {
-            let assignment = dialed.as_ref().map_or(name.to_string(), |dialed| format!("{name}@{dialed}"));
-            self.tunneled.send_if_modified(|all| {
-                let is_new = all.insert(assignment, Instant::now()).is_none_or(|at| at.elapsed() >= WINDOW);
-                if is_new {
-                    all.retain(|_, at| at.elapsed() < 6 * WINDOW);
-                }
-                is_new
-            });
-        }
-    }
-
     /// Everything reported within the last window.
     #[must_use]
     pub fn snapshot(&self) -> LoadSnapshot {
@@ -423,7 +402,7 @@ impl Reporter {
         let calls = request.as_deref().unwrap_or_default();
         let counted = self.caller.as_mut().map(|caller| (caller.count(source, topology, calls), caller));
         let store = self.store.clone();
-        calls.iter().for_each(|calls| store.note_tunnels(calls));
+        calls.iter().for_each(|calls| store.tunneled.note(calls));
         let state = &mut *store.state.lock();
         if let Some((counted, caller)) = counted {
             caller.report(&mut state.input, source, counted);

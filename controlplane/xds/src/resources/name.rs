@@ -25,7 +25,8 @@ use std::sync::Arc;
 
 use portolan_core::catalog::call::{Leg, Routed};
 use portolan_core::catalog::served::{NameScope, PortRef, Query};
-use portolan_topology::names::{Locality, NameError, ServiceId, ServicePort};
+use portolan_core::networks;
+use portolan_topology::names::{Locality, NameError, ServiceId};
 
 use super::Kind;
 
@@ -89,17 +90,12 @@ pub(super) fn with_route(name: String, routed: Option<&Routed>) -> String {
 
 /// The inverse of [`with_route`]. `None` if `name` has no valid route.
 pub(crate) fn split_route(name: &str) -> Option<(&str, Routed)> {
-    let port = |text: &str| {
-        let (service, port) = text.split_once(':')?;
-        let PortRef::Number(port) = parse_port(port).ok()? else { return None };
-        Some(ServicePort { service: service.parse().ok()?, port })
-    };
     let (backend, route) = name.strip_suffix(UNMATCHED).unwrap_or(name).rsplit_once('@')?;
     let (dialed, stable) = match route.split_once('+') {
-        Some((dialed, stable)) => (dialed, Some(port(stable)?)),
+        Some((dialed, stable)) => (dialed, Some(networks::parse_port(stable)?)),
         None => (route, None),
     };
-    Some((backend, Routed { dialed: port(dialed)?, stable }))
+    Some((backend, Routed { dialed: networks::parse_port(dialed)?, stable }))
 }
 
 /// A parsed resource name. For the backend of a route, it is the backend's own name.

@@ -80,11 +80,14 @@ impl Legs {
                 is_unmatched: false,
             }));
         }
+        if planner.unmatched.contains(id) {
+            legs.extend(legs.clone().into_iter().map(|leg| Leg { is_unmatched: true, ..leg }));
+        }
         legs
     }
 }
 
-/// One way in which the backend of a route is called.
+/// One way in which a service is called.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Way {
     pub(crate) dialed: ServiceId,
@@ -92,6 +95,8 @@ pub(crate) struct Way {
     pub(crate) planned: ServiceId,
     /// `None` if the calls get the plans of the planned service's own name, on any port.
     pub(crate) ports: Option<RoutedPorts>,
+    /// See [`Leg::is_unmatched`].
+    pub(crate) is_unmatched: bool,
 }
 
 /// The names of the ports that a route connects. They select the policies of single ports.
@@ -103,14 +108,14 @@ pub(crate) struct RoutedPorts {
 
 impl Way {
     fn of(inputs: &Inputs, leg: Leg) -> Self {
-        let Leg { query, routed, .. } = leg.stable().unwrap_or(leg);
+        let Leg { query, routed, is_unmatched, .. } = leg.stable().unwrap_or(leg);
         let name = |service, number| ports::Reference::find(inputs, service, number)?.port.name.clone();
         let ports = routed.as_ref().map(|it| RoutedPorts {
             dialed: name(&it.dialed.service, it.dialed.port),
             planned: if let PortRef::Number(number) = query.port { name(&query.service, number) } else { None },
         });
         let dialed = routed.map_or_else(|| query.service.clone(), |it| it.dialed.service);
-        Self { dialed, planned: query.service, ports }
+        Self { dialed, planned: query.service, ports, is_unmatched }
     }
 
     /// The names of the planned service's ports that get these calls, in any cluster. `None` is a port without a name.
@@ -132,14 +137,14 @@ impl Way {
     }
 }
 
-/// The ways in which the backends of routes are called.
+/// The ways in which the backends of routes are called, and the services that have an unmatched name.
 #[derive(Debug, Default)]
 pub(crate) struct Ways(pub(crate) BTreeMap<ServiceId, BTreeSet<Way>>);
 
 impl Ways {
     /// Any other service is called by its own name.
     pub(crate) fn of(&self, service: &ServiceId) -> Vec<Way> {
-        let own = || vec![Way { dialed: service.clone(), planned: service.clone(), ports: None }];
+        let own = || vec![Way { dialed: service.clone(), planned: service.clone(), ports: None, is_unmatched: false }];
         self.0.get(service).map_or_else(own, |ways| ways.iter().cloned().collect())
     }
 }
@@ -154,7 +159,7 @@ impl LiveCatalog {
         let legs = Legs::new(&planner, &client, &[], now);
         let way = |leg| Way::of(&planner.inputs, leg);
         let ways = |id| legs.of(&planner, id, &client, self.is_dialed(id)).into_iter().map(way).collect();
-        Ways(legs.backends().map(|id| (id.clone(), ways(id))).collect())
+        Ways(legs.backends().chain(&planner.unmatched).map(|id| (id.clone(), ways(id))).collect())
     }
 }
 

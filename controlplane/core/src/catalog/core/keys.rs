@@ -5,8 +5,8 @@ use std::ops::Deref;
 use portolan_topology::names::{ClusterName, Locality, ServiceId, ServicePort};
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::call::{Call, Via};
-use crate::catalog::served::NameScope;
+use crate::catalog::call::{Call, Leg, Via};
+use crate::catalog::served::{NameScope, PortRef};
 
 /// Identifies a plan: one port of one service, for clients in one locality.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
@@ -43,6 +43,13 @@ pub(in crate::catalog) struct Key {
 }
 
 impl Key {
+    /// The own plan of `leg`, for `client`. `None` if it does not name a port by its number.
+    pub(in crate::catalog) fn of(leg: &Leg, client: Locality) -> Option<Self> {
+        let PortRef::Number(port) = leg.query.port else { return None };
+        let key = plan_key(&leg.call(), port);
+        Some(Self { plan: PlanKey { client, ..key.plan }, ..key })
+    }
+
     pub(super) fn is_served(&self) -> bool {
         self.pod_cluster.is_none() && self.via.as_ref().is_none_or(|via| via.served)
     }

@@ -121,12 +121,7 @@ impl Core {
     /// The plans of `keys`, which differ only in the client's zone.
     pub(super) fn plan(&self, keys: &[Key], now: Duration, waiting: Waiting) -> Vec<Planned<Paced>> {
         let Some(first) = keys.first() else { return Vec::new() };
-        let dialed = first.via.as_ref().map(|via| &via.dialed);
-        let prepare = |waiting| {
-            self.planner
-                .prepare_named(first, dialed, first.is_unmatched, now, waiting)
-                .for_pod_in(first.pod_cluster.as_ref())
-        };
+        let prepare = |waiting| self.planner.prepare(first, now, waiting).for_pod_in(first.pod_cluster.as_ref());
         let complete = prepare(Waiting::Counted);
         if !complete.duplicates.is_empty() && keys.len() > 1 {
             // Which locality keeps a duplicate address depends on the zone.

@@ -15,6 +15,7 @@ use super::pacing::Remembered;
 use crate::catalog::call::{Call, Via};
 use crate::catalog::compat::Slot;
 use crate::catalog::model::{Served, ServedService, Subscriber};
+use crate::catalog::planner::Planner;
 use crate::catalog::resolve::{Meaning, resolve};
 use crate::catalog::served::{NameScope, Query};
 
@@ -126,6 +127,16 @@ impl Core {
     pub(in crate::catalog) fn is_dialed(&self, service: &ServiceId) -> bool {
         let mut calls = self.slots.get(service).into_iter().flat_map(FlatMap::keys);
         calls.any(|call| call.via.is_none() && call.pod_cluster.is_none() && call.scope == NameScope::Federation)
+    }
+
+    /// A copy of the planner, for predictions.
+    pub(in crate::catalog) fn snapshot(&self) -> Planner {
+        let is_unmatched =
+            |id: &&ServiceId| self.slots.get(*id).is_some_and(|all| all.keys().any(|it| it.is_unmatched));
+        let by_name = self.inputs().networks.clusters.values().flat_map(|gateways| gateways.hostnames.keys());
+        let mut planner = self.planner.clone();
+        planner.unmatched = by_name.filter(is_unmatched).cloned().collect();
+        planner
     }
 
     /// The services that have subscribers.

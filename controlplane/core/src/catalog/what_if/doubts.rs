@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use portolan_topology::names::{ClusterName, ServiceId};
 use portolan_topology::view::Liveness;
 
 use super::model::{Row, ServicePrediction, UNKNOWN_CAPACITY};
@@ -17,12 +18,28 @@ pub(super) fn of(prediction: &ServicePrediction, inputs: &Inputs, incidents: &[I
     let gaining = Vec::from_iter(prediction.localities.iter().filter(gains));
     let troubles =
         incidents.iter().filter(|it| gaining.iter().any(|row| it.affects(&prediction.service, &row.locality)));
-    let clusters = BTreeSet::from_iter(gaining.iter().map(|row| &row.locality.cluster)).into_iter();
-    let silent = clusters.filter(|it| inputs.remote.clusters.get(*it).is_some_and(|it| it.liveness != Liveness::Fresh));
+    let clusters = BTreeSet::from_iter(gaining.iter().map(|row| &row.locality.cluster));
+    let is_silent =
+        |it: &&&ClusterName| inputs.remote.clusters.get(**it).is_some_and(|it| it.liveness != Liveness::Fresh);
+    let silent = clusters.iter().filter(is_silent);
     let unknown = gaining.iter().any(|row| row.after.utilization.is_none()).then(|| UNKNOWN_CAPACITY.to_owned());
     troubles
         .map(|it| format!("{} reports: {}", it.cluster, it.message))
         .chain(silent.map(|cluster| format!("{cluster} is not fresh, so its endpoints may be gone")))
+        .chain(names(&prediction.service, &clusters, inputs))
         .chain(unknown)
         .collect()
+}
+
+/// The other clusters whose calls reach one of `gaining` only under some names. Only a client's own control plane knows its name.
+fn names(service: &ServiceId, gaining: &BTreeSet<&ClusterName>, inputs: &Inputs) -> Vec<String> {
+    let mut found = Vec::new();
+    for from in inputs.others() {
+        for (to, _) in inputs.networks.hostnames(&inputs.topology, &from.name, service) {
+            if gaining.contains(to) && from.demand.keys().any(|(called, _)| called == service) {
+                found.push(format!("the gateways of {to} route only some names; ask {} about its clients", from.name));
+            }
+        }
+    }
+    found
 }

@@ -17,12 +17,11 @@ use super::cases::{Change, contains, cover};
 use super::clients::{Availability, Backend, Clients};
 use super::failover_demand::{assume_scaled, end_own_drains};
 use super::model::{Figures, Flow, LostDemand, Outcome, Row, ServicePrediction, Summary};
-use crate::catalog::PlanKey;
 use crate::catalog::assemble::Waiting;
 use crate::catalog::call::legs::Legs;
 use crate::catalog::call::{Leg, follow};
+use crate::catalog::core::Key;
 use crate::catalog::planner::{Planner, Prepared};
-use crate::catalog::served::PortRef;
 use crate::overrides::Active;
 
 /// The planner leaves a locality this far above the target utilization before it moves load.
@@ -74,10 +73,8 @@ impl<'a> Service<'a> {
         let inputs = &planner.inputs;
         let (cluster, topology) = (&inputs.cluster, inputs.topology.as_ref());
         let prepare = |leg: &Leg| {
-            let PortRef::Number(port) = leg.query.port else { return None };
-            let client = topology.locality(cluster, None)?;
-            let key = PlanKey { service: leg.query.service.clone(), port, scope: leg.query.scope, client };
-            Some((planner.prepare_via(&key, leg.routed.as_ref().map(|it| &it.dialed), now, Waiting::Counted), port))
+            let key = Key::of(leg, topology.locality(cluster, None)?)?;
+            Some((planner.prepare(&key, now, Waiting::Counted), key.port))
         };
         let (id, stable, (mut prepared, port)) = (&leg.query.service, leg.stable(), prepare(leg)?);
         let partners = stable.iter().chain(legs.canaries_of(leg)).filter_map(|leg| Some(prepare(leg)?.0)).collect();

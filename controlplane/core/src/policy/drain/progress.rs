@@ -375,7 +375,7 @@ mod tests {
         inputs.demand = Arc::new([((canary.clone(), Some("a".parse().unwrap())), 100.0)].into());
         let mut zone_a = drain("zone=a");
         (zone_a.spec.percent, zone_a.spec.services) = (50, Some(vec![dialed.clone()]));
-        let way = Way { dialed, planned, ports: Some(crate::catalog::call::legs::RoutedPorts::default()) };
+        let way = Way { dialed, planned, ports: Some(Default::default()), is_unmatched: false };
         let callers = Callers { ways: Ways([(canary, [way].into())].into()), ..Callers::default() };
         let set = set(std::slice::from_ref(&zone_a));
         let found = progress(&inputs, &callers, &set, &zone_a, &|_, _| None, at(0), at(1));

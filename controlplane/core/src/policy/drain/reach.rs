@@ -142,7 +142,8 @@ pub(crate) fn stranded_at(
         let of_port = |port: Option<&str>| {
             let mut policy = way.policy(after, port, at).within(&inputs.topology);
             let numbers = ports::numbers(inputs, &service, port);
-            let obstacles = inputs.networks.obstacles(&inputs.topology, &service, numbers.clone());
+            let unmatched_in = way.is_unmatched.then_some(&inputs.cluster);
+            let obstacles = inputs.networks.obstacles(&inputs.topology, &service, numbers.clone(), unmatched_in);
             policy.no_gateway = obstacles.keys().cloned().collect();
             let clients = if policy.stay_within.is_some() || !obstacles.is_empty() { &all } else { &one_per_network };
             // For each cluster whose clients have endpoints, whether they keep any under the new drains.

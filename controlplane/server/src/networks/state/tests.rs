@@ -1,6 +1,7 @@
-use portolan_core::networks::{EnvoySpec, Platform};
+use portolan_core::networks::{EnvoySpec, Networks, Platform};
 
 use super::*;
+use crate::networks::records;
 
 fn address(number: u8) -> IpAddr {
     [127, 0, 0, number].into()
@@ -163,5 +164,30 @@ fn a_network_gateway_wins_once_another_cluster_finds_it_at_the_listed_address() 
         (0..probes).for_each(|_| _ = caller.probed((address(1), Some(west())), Answer::Ok));
         state.locate(&cluster(443), &[], [caller.published(&[], &[])].iter());
         assert_eq!(stored(&state).published(&[], &listed(443)).inbound, expected);
+    }
+}
+
+#[test]
+fn a_new_publisher_continues_from_the_last_switch_of_tunnels() {
+    let (mut old, mut new) = (running(), running());
+    old.switch(&[cart(80), cart(82)].into());
+    merge(&mut new, &[], std::slice::from_ref(&old));
+    assert_eq!(new.published(&[], &listed(443)).alternate, [cart(80)].into());
+    new.switch(&[cart(80)].into());
+    merge(&mut new, &[], &[old]);
+    assert_eq!(new.published(&[], &listed(443)).alternate, [].into());
+}
+
+#[test]
+fn a_route_is_kept_only_if_the_caller_has_its_port_and_every_envoy_of_the_peer_has_it() {
+    let routed = Destination { dialed: Some(cart(90)), ..Destination::new(west(), cart(80)) };
+    for (has_port, envoys, is_lost) in [(false, 2, true), (true, 1, true), (true, 2, false)] {
+        let mut peer = running();
+        peer.envoys.values_mut().take(envoys).for_each(|it| it.acked.inherited = [(cart(80), cart(90))].into());
+        let gossiped = records::decode(&records::encode(&peer.published(&[], &listed(443)))).unwrap();
+        let ports = [Destination::new(west(), cart(80))].into_iter().chain(has_port.then(|| routed.clone()));
+        let outbound = ports.map(|it| (it, Vec::new())).collect();
+        let networks = Networks { clusters: [(west(), gossiped)].into(), outbound };
+        assert_eq!(networks.loses_route(&west(), &cart(80).service, &cart(90)), is_lost, "{has_port} {envoys}");
     }
 }

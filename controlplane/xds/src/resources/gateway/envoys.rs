@@ -29,6 +29,8 @@ pub enum Role {
 pub struct Carried {
     /// The service ports that each listening port leads to.
     pub inbound: BTreeMap<u16, BTreeSet<ServicePort>>,
+    /// The route backends to which it applies the policy of a dialed port, each with that port.
+    pub inherited: BTreeSet<(ServicePort, ServicePort)>,
     /// The ports on which it takes calls to other networks.
     pub outbound: BTreeSet<u16>,
     /// The host names under which a Gateway's port leads to each service.

@@ -78,7 +78,8 @@ impl NetworkPlan {
             outbound::add_peer(&mut resources, &self.topology.name, &self.cluster, peer, stalls);
         }
         outbound::add_health(&mut resources, at(HEALTH_PORT), &self.peers);
-        let mut carried = Carried::default();
+        let inherited = self.inbound.keys().filter_map(|(port, dialed)| Some((port.clone(), dialed.clone()?)));
+        let mut carried = Carried { inherited: inherited.collect(), ..Carried::default() };
         carried.inbound.insert(envoy.inbound_port, self.inbound.keys().map(|(port, _)| port.clone()).collect());
         for (port, destination) in self.outbound.iter().filter(|(_, to)| self.peers.contains(&to.cluster)) {
             outbound::add(&mut resources, at(*port), destination);
