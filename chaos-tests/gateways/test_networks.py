@@ -239,6 +239,7 @@ class Networks(Lab):
         with self.no_failed_call(short):
             self.until(lambda: self.assertIn(unmatched, self.portolan("policy get Drain/cluster-east -o json")))
             self.assertIn("no endpoints", self.portolan("what-if --lose cluster=east --service cart.shop", check=False))
-            self.assertIn("ask east about its clients", self.portolan("what-if --demand 2x --service cart.shop", "west", check=False))
+            question = "what-if --demand 2x --service cart.shop"
+            self.until(lambda: self.assertIn("ask east about its clients", self.portolan(question, "west", check=False)))
             self.portolan("undrain cluster=east")
             self.assertIn(unmatched, self.portolan(drain, check=False))

@@ -1,4 +1,5 @@
-//! The invariants that compare two answers: the clients' traffic with `explain`, `what-if` and a new control plane.
+//! The invariants that compare the clients' traffic with an answer: that of `explain`, `what-if`, a drain's ramp or a new
+//! control plane.
 
 use std::rc::Rc;
 
@@ -6,7 +7,7 @@ use serde_json::Value;
 
 use crate::history::{Drain, Event, Locality, PORTS, PodState, Scope, Stop};
 use crate::oracle::rules::{Rules, list};
-use crate::oracle::{Invariant, REACTION, Violation};
+use crate::oracle::{Excuse, Invariant, REACTION, Violation};
 use crate::run::Run;
 use crate::system::balancer::{Shares, configured};
 use crate::system::client::Client;
@@ -14,6 +15,8 @@ use crate::system::replica::Shown;
 
 /// The longest hold-down and ramp, and the longest recovery of a path.
 const SETTLING_SECONDS: u64 = 900;
+/// How long a client's share may lag behind a ramp.
+const RAMP_LAG: u64 = 8;
 
 fn locality(value: &Value) -> Option<Locality> {
     Locality::parse(value["region"].as_str()?, value["zone"].as_str().unwrap_or_default(), value["cluster"].as_str()?)
@@ -35,6 +38,10 @@ fn plans(explained: &Value) -> Vec<(f64, &Value)> {
         Some(rule) => list(&rule["backends"]).iter().map(|it| (it["share"].as_f64().unwrap(), &it["plan"])).collect(),
         None => vec![(1.0, &explained["plan"])],
     }
+}
+
+fn full_drain(scope: Scope, over: Option<u64>) -> Drain {
+    Drain { scope, service: None, percent: 100, local: false, seconds: None, over }
 }
 
 impl Run {
@@ -61,7 +68,7 @@ impl Run {
 
     /// The clients of federated names, which are the ones that `explain` describes.
     fn federated_clients(&self) -> Vec<Rc<Client>> {
-        self.system.clients.values().filter(|client| client.call.name.is_federated()).cloned().collect()
+        self.system.clients.values().filter(|it| it.call.name.is_federated() && it.behaves()).cloned().collect()
     }
 
     /// Asks the client's own replica: only that has its ramps and hold-downs.
@@ -92,38 +99,41 @@ impl Run {
         Ok(())
     }
 
-    /// Waits until no fault, ramp, hold-down, path verdict or timed drain is left. Returns whether that happened.
+    /// Waits until no ramp, hold-down, path verdict or timed drain is left. Returns false if a fault prevents that.
     fn rest(&mut self) -> Result<bool, Violation> {
         self.settle()?;
         let end = self.now() + SETTLING_SECONDS;
         // Without calls, a path is not tested, and keeps its verdict.
-        while !self.system.has_faults() && self.now() < end && self.system.clients.values().all(|it| it.rate.get() > 0)
-        {
-            if self.has_lost_policy() {
-                break;
-            }
-            let mut is_resting = true;
+        let is_calling = |client: &Rc<Client>| client.rate.get() > 0 && client.behaves();
+        while !self.system.has_faults() && self.system.clients.values().all(is_calling) && !self.has_lost_policy() {
+            self.oracle.report.exercise(Invariant::Settles, true);
+            let mut moving = None;
             self.system.read_replicas();
             for client in self.system.clients.clone().into_values() {
-                let explained = self.explain(&client)?.unwrap_or_default().to_string();
-                // Endpoints that another cluster has removed in bulk count as not ready for a minute.
-                is_resting &=
-                    ["\"ramping\"", "\"heldDown\"", "\"nothingReady\""].iter().all(|it| !explained.contains(it));
-                is_resting &= self.shown(&client).is_some_and(|shown| {
-                    let will_change = |it: &Value| match it["status"]["phase"].as_str() {
-                        None | Some("Ended") => false,
-                        Some(phase) => phase != "Complete" || !it["spec"]["endTime"].is_null(),
-                    };
-                    ["paths", "overrides"].iter().all(|key| list(&shown.status[key]).is_empty())
-                        && !list(&shown.policies["items"]).iter().any(will_change)
-                });
+                moving = moving.or(self.movement(&client)?.map(|it| format!("client {}: {it}", client.number)));
             }
-            if is_resting {
-                return Ok(true);
+            match moving {
+                None => return Ok(true),
+                Some(detail) if self.now() >= end => return Err(self.violation(Invariant::Settles, detail)),
+                Some(_) => self.pass(5)?,
             }
-            self.pass(5)?;
         }
         Ok(false)
+    }
+
+    /// Why the plan of `client` may still change.
+    fn movement(&mut self, client: &Client) -> Result<Option<String>, Violation> {
+        let explained = self.explain(client)?.unwrap_or_default().to_string();
+        let Some(shown) = self.shown(client) else { return Ok(Some("it is not served".to_owned())) };
+        // Endpoints that another cluster has removed in bulk count as not ready for a minute.
+        let note = ["\"ramping\"", "\"heldDown\"", "\"nothingReady\""].into_iter().find(|it| explained.contains(it));
+        let will_change = |it: &&Value| match it["status"]["phase"].as_str() {
+            None | Some("Ended") => false,
+            Some(phase) => phase != "Complete" || !it["spec"]["endTime"].is_null(),
+        };
+        let listed = ["paths", "overrides"].into_iter().flat_map(|key| list(&shown.status[key]));
+        let mut listed = listed.chain(list(&shown.policies["items"]).iter().filter(will_change));
+        Ok(note.map(|note| format!("explain has {note}")).or_else(|| listed.next().map(Value::to_string)))
     }
 
     /// Whether writes were lost, and `status` says so. Clusters may then apply different policy until a restore.
@@ -133,9 +143,10 @@ impl Run {
     }
 
     /// Spill by capacity has a dead band of 5 points, so it depends on what happened before.
-    fn has_capacity(&self, client: &Client) -> bool {
-        let world = self.system.world.lock();
-        self.shown(client).is_none_or(|shown| !Rules::new(&world, &client.call, &shown).field("capacity").is_null())
+    fn has_capacity(&mut self, client: &Client) -> bool {
+        let (shown, world) = (self.shown(client), self.system.world.lock());
+        let has_capacity = shown.is_none_or(|it| !Rules::new(&world, &client.call, &it).field("capacity").is_null());
+        self.oracle.report.excuse(Excuse::PastSpill, has_capacity)
     }
 
     pub fn rehearse(&mut self, scope: Scope, lose: bool) -> Result<(), Violation> {
@@ -148,7 +159,8 @@ impl Run {
             let call = &client.call;
             let mut others = self.system.clients.values().filter(|it| it.call.service == call.service);
             let is_plain = others.all(|it| it.call.port == call.port && it.call.name.is_federated());
-            if !is_plain || self.system.world.lock().routes.contains_key(&call.service) || self.has_capacity(&client) {
+            let is_routed = self.system.world.lock().routes.contains_key(&call.service);
+            if self.oracle.report.excuse(Excuse::WorstCaseOnly, !is_plain || is_routed) || self.has_capacity(&client) {
                 continue;
             }
             let line = format!(
@@ -169,7 +181,7 @@ impl Run {
         }
         if lose {
             self.perform(&Event::Pods { service: None, scope, state: PodState::Unready })?;
-        } else if !self.drain(0, &Drain { scope, service: None, percent: 100, local: false, seconds: None })? {
+        } else if !self.drain(0, &full_drain(scope, None))? {
             return Ok(());
         }
         let moves = predictions.iter().any(|(client, shares)| difference(client, shares).is_some());
@@ -180,6 +192,46 @@ impl Run {
         })
     }
 
+    pub fn ramp(&mut self, scope: Scope, seconds: u64, restart: Option<(usize, Stop)>) -> Result<(), Violation> {
+        if !self.rest()? {
+            return Ok(());
+        }
+        let inside = |client: &Client| -> f64 {
+            configured(&client.backends.borrow()).into_iter().filter(|(to, _)| scope.contains(*to)).map(|it| it.1).sum()
+        };
+        let mut clients = self.federated_clients();
+        clients.retain(|client| inside(client) > 0.99 && !self.has_capacity(client));
+        let began = self.now();
+        if clients.is_empty() || !self.drain(0, &full_drain(scope, Some(seconds)))? {
+            return Ok(());
+        }
+        let mut shares = vec![Vec::new(); clients.len()];
+        while self.now() < began + seconds + REACTION {
+            if let Some((cluster, how)) = restart.filter(|_| self.now() == began + seconds / 2) {
+                for replica in 0..self.system.replicas[cluster].len() {
+                    self.perform(&Event::Restart { cluster, replica, how, seconds: 10 })?;
+                }
+            }
+            self.pass(1)?;
+            for (client, shares) in clients.iter().zip(&mut shares) {
+                shares.push((self.now() - began, self.shown(client).map(|_| inside(client))));
+            }
+        }
+        // Calls that have nowhere else to go stay.
+        for (client, shares) in clients.iter().zip(shares).filter(|(client, _)| inside(client) < 0.99) {
+            self.oracle.report.exercise(Invariant::Ramp, true);
+            let left = |elapsed: u64| (1.0 - elapsed as f64 / seconds as f64).max(inside(client));
+            for served in shares.windows(RAMP_LAG as usize).filter(|all| all.iter().all(|it| it.1.is_some())) {
+                let Some(&(elapsed, Some(share))) = served.last() else { continue };
+                if !(left(elapsed) - 0.03..=left(elapsed - RAMP_LAG) + 0.03).contains(&share) {
+                    let detail = format!("client {} sends {share:.2} there after {elapsed} s", client.number);
+                    return Err(self.violation(Invariant::Ramp, detail));
+                }
+            }
+        }
+        Ok(())
+    }
+
     pub fn renew(&mut self, cluster: usize) -> Result<(), Violation> {
         let clusters = self.system.world.lock().clusters.clone();
         let holds_all_policy = clusters[cluster].voter && clusters.iter().filter(|it| it.voter).count() == 1;
@@ -187,7 +239,8 @@ impl Run {
             return Ok(());
         }
         self.pass(REACTION)?;
-        let clients = self.system.clients.values().filter(|it| it.call.cluster == cluster && !self.has_capacity(it));
+        let clients = self.system.clients.clone().into_values();
+        let clients = clients.filter(|it| it.call.cluster == cluster && !self.has_capacity(it));
         let before = Vec::from_iter(clients.map(|client| (client.clone(), configured(&client.backends.borrow()))));
         for replica in 0..clusters[cluster].replicas {
             self.perform(&Event::Restart { cluster, replica, how: Stop::Wiped, seconds: 1 })?;

@@ -5,9 +5,12 @@ use std::collections::BTreeMap;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
-use crate::history::{Drain, PORTS, Policy, Target, ZONES, split};
+use crate::history::{Drain, PORTS, Policy, SourceFault, Target, ZONES, split};
 use crate::system::envoy::INBOUND_PORT;
 use crate::world::World;
+
+/// The name of the topology, and its trust domain.
+pub const FEDERATION: &str = "simulated";
 
 pub fn topology(world: &World, version: usize) -> String {
     let name = |region: usize| format!("r{region}");
@@ -31,12 +34,17 @@ pub fn topology(world: &World, version: usize) -> String {
         boundaries.entry(format!("b{}", World::boundary(version, region))).or_default().push(name(region));
     }
     let spec = json!({"regions": regions, "failover": failover, "boundaries": boundaries});
-    json!({"apiVersion": "portolan.dev/v1alpha1", "kind": "Topology", "metadata": {"name": "simulated"}, "spec": spec})
+    json!({"apiVersion": "portolan.dev/v1alpha1", "kind": "Topology", "metadata": {"name": FEDERATION}, "spec": spec})
         .to_string()
 }
 
 /// All objects of a cluster, as one `List`.
 pub fn manifests(world: &World, cluster: usize) -> String {
+    match world.sources.get(&cluster) {
+        Some(SourceFault::Stale) => return "{".to_owned(),
+        Some(SourceFault::Empty) => return String::new(),
+        None => {}
+    }
     let mut items = Vec::new();
     for (_, namespace) in world.unexported.iter().filter(|(at, _)| *at == cluster) {
         let metadata = json!({"name": namespace, "labels": {"portolan.dev/export": "false"}});
@@ -143,7 +151,7 @@ pub fn drain(drain: &Drain, now: Timestamp, tag: u64) -> Value {
         "services": drain.service.as_ref().map(|service| [service]),
         "percent": drain.percent,
         "reason": format!("{tag}ms"),
-        "over": "4s",
+        "over": format!("{}s", drain.over.unwrap_or(4)),
         "restoreOver": "4s",
         "endTime": end,
     }))

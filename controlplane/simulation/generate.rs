@@ -5,15 +5,17 @@ use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 
 use crate::history::{
-    Call, Cluster, Drain, EnvoyState, Event, History, Name, PORTS, PodState, Policy, Route, Scope, Step, Stop,
-    TOPOLOGIES, Target, ZONES, canary_of, split,
+    Call, Cluster, Drain, EnvoyState, Event, History, Misbehavior, Name, PORTS, PodState, Policy, Route, Scope,
+    SourceFault, Step, Stop, TOPOLOGIES, Target, ZONES, canary_of, split,
 };
 
 const SERVICES: [&str; 3] = ["cart.shop", "feed.shop", "pay.bank"];
+/// The seconds for which a replica is down if only the end of all faults starts it.
+const UNTIL_HEALED: u64 = 86_400;
 
 /// Draws the events of one feature. To add a feature, add a function here.
 type Feature = fn(&mut Draw) -> Vec<Event>;
-const FEATURES: [Feature; 14] = [
+const FEATURES: [Feature; 18] = [
     Draw::deployment,
     Draw::pod_fault,
     Draw::export,
@@ -28,6 +30,10 @@ const FEATURES: [Feature; 14] = [
     Draw::restart,
     Draw::network,
     Draw::clock,
+    Draw::client_fault,
+    Draw::replica_fault,
+    Draw::source_fault,
+    Draw::ramp,
 ];
 
 struct Draw {
@@ -37,6 +43,7 @@ struct Draw {
     calls: Vec<Call>,
     drains: Vec<Drain>,
     quick_failback: bool,
+    has_ramp: bool,
 }
 
 pub fn history(seed: u64) -> History {
@@ -50,7 +57,8 @@ pub fn history(seed: u64) -> History {
     };
     let clusters = (0..count).map(cluster).collect();
     let (services, quick_failback) = (&SERVICES[..rng.random_range(1..=SERVICES.len())], rng.random_bool(0.8));
-    let mut draw = Draw { rng, clusters, services, calls: Vec::new(), drains: Vec::new(), quick_failback };
+    let mut draw =
+        Draw { rng, clusters, services, calls: Vec::new(), drains: Vec::new(), quick_failback, has_ramp: false };
 
     let now = |event| Step { wait: 0, event };
     let mut steps: Vec<Step> = draw.setup().into_iter().map(now).collect();
@@ -205,7 +213,42 @@ impl Draw {
             return vec![self.new_client()];
         }
         let client = self.rng.random_range(0..self.calls.len());
-        vec![Event::Call { client, call: self.calls[client].clone(), rate: self.one_of(&[0, 50, 200, 600]) }]
+        let call = Event::Call { client, call: self.calls[client].clone(), rate: self.one_of(&[0, 50, 200, 600]) };
+        self.one_of(&[
+            vec![call.clone()],
+            vec![call.clone()],
+            vec![Event::Leave { client }, call],
+            vec![Event::Leave { client }],
+        ])
+    }
+
+    fn client_fault(&mut self) -> Vec<Event> {
+        let how = self.one_of(&[Misbehavior::Stalls, Misbehavior::Rejects, Misbehavior::Exaggerates]);
+        vec![Event::Misbehave { client: self.rng.random_range(0..self.calls.len()), how }]
+    }
+
+    fn replica_fault(&mut self) -> Vec<Event> {
+        let cluster = self.cluster();
+        let (replicas, is_full) = (self.clusters[cluster].replicas, self.rng.random_bool(0.3));
+        let replica = self.rng.random_range(0..replicas);
+        vec![if is_full || replicas == 1 {
+            Event::FillDisk { cluster, replica }
+        } else {
+            Event::Isolate { cluster, replica }
+        }]
+    }
+
+    fn source_fault(&mut self) -> Vec<Event> {
+        vec![Event::Source { cluster: self.cluster(), fault: self.one_of(&[SourceFault::Stale, SourceFault::Empty]) }]
+    }
+
+    /// At most once in a history, because it takes minutes.
+    fn ramp(&mut self) -> Vec<Event> {
+        if std::mem::replace(&mut self.has_ramp, true) {
+            return self.drain();
+        }
+        let restart = self.maybe(0.7, |it| (it.cluster(), it.one_of(&[Stop::Graceful, Stop::Kill, Stop::PowerCut])));
+        vec![Event::Heal, Event::Ramp { scope: self.scope(), seconds: 120, restart }]
     }
 
     fn policy(&mut self) -> Vec<Event> {
@@ -247,6 +290,7 @@ impl Draw {
             percent: self.one_of(&[50, 100, 100, 100]),
             local: self.rng.random_bool(0.25),
             seconds: self.maybe(0.3, |it| it.one_of(&[15, 40, 90])),
+            over: self.maybe(0.15, |_| 60),
         };
         self.drains.push(drain.clone());
         drain
@@ -282,9 +326,18 @@ impl Draw {
 
     fn restart(&mut self) -> Vec<Event> {
         let cluster = self.cluster();
-        let how = self.one_of(&[Stop::Kill, Stop::Kill, Stop::PowerCut, Stop::Wiped, Stop::Damaged, Stop::RolledBack]);
+        let how = self.one_of(&[
+            Stop::Graceful,
+            Stop::Graceful,
+            Stop::Kill,
+            Stop::Kill,
+            Stop::PowerCut,
+            Stop::Wiped,
+            Stop::Damaged,
+            Stop::RolledBack,
+        ]);
         let replica = self.rng.random_range(0..self.clusters[cluster].replicas);
-        vec![Event::Restart { cluster, replica, how, seconds: self.one_of(&[1, 3, 10, 30, 90]) }]
+        vec![Event::Restart { cluster, replica, how, seconds: self.one_of(&[1, 3, 10, 30, 90, UNTIL_HEALED]) }]
     }
 
     fn network(&mut self) -> Vec<Event> {

@@ -94,6 +94,14 @@ pub enum Event {
         call: Call,
         rate: u32,
     },
+    /// Stops a client. A later `Call` starts a new one.
+    Leave {
+        client: usize,
+    },
+    Misbehave {
+        client: usize,
+        how: Misbehavior,
+    },
     Policy {
         at: usize,
         target: Target,
@@ -118,6 +126,12 @@ pub enum Event {
     Rehearse {
         scope: Scope,
         lose: bool,
+    },
+    /// Drains a scope over `seconds`, stops the replicas of a cluster halfway, and compares the clients' shares with the ramp.
+    Ramp {
+        scope: Scope,
+        seconds: u64,
+        restart: Option<(usize, Stop)>,
     },
     Backup {
         at: usize,
@@ -145,6 +159,19 @@ pub enum Event {
         to: usize,
         one_way: bool,
         pods: bool,
+    },
+    /// Drops the packets between a replica and the others of its cluster.
+    Isolate {
+        cluster: usize,
+        replica: usize,
+    },
+    FillDisk {
+        cluster: usize,
+        replica: usize,
+    },
+    Source {
+        cluster: usize,
+        fault: SourceFault,
     },
     /// Sets the state of the network gateway's Envoys in a scope.
     Envoys {
@@ -205,6 +232,25 @@ pub enum EnvoyState {
     Stopped,
     /// Its packets are dropped.
     Silent,
+}
+
+/// What a faulty client does. It keeps calling.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Misbehavior {
+    /// Reads no more responses.
+    Stalls,
+    /// NACKs every response.
+    Rejects,
+    /// Reports impossibly many calls, all failed.
+    Exaggerates,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SourceFault {
+    /// It cannot be read, so control planes keep what they have.
+    Stale,
+    /// It lists nothing.
+    Empty,
 }
 
 /// A split between the stable pods and those of `NAME-canary`.
@@ -277,16 +323,26 @@ pub struct Drain {
     pub local: bool,
     /// When it ends by itself.
     pub seconds: Option<u64>,
+    /// The seconds of its ramp, if that is a slow one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub over: Option<u64>,
 }
 
-/// How a replica stops. All but the first two are power cuts after which the disk has changed.
+/// How a replica stops. The last three are power cuts after which the disk has changed.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub enum Stop {
+    Graceful,
     Kill,
     PowerCut,
     Wiped,
     Damaged,
     RolledBack,
+}
+
+impl Stop {
+    pub fn loses_data(self) -> bool {
+        matches!(self, Self::Wiped | Self::Damaged | Self::RolledBack)
+    }
 }
 
 /// One zone of one cluster.
@@ -387,13 +443,16 @@ impl fmt::Display for Event {
                 let (zone, cluster) = (ZONES[call.zone], call.cluster);
                 write!(f, "client {client} in zone {zone} of c{cluster} calls {} {rate} times a second", call.dialed())
             }
+            Self::Leave { client } => write!(f, "client {client} leaves"),
+            Self::Misbehave { client, how } => write!(f, "client {client} misbehaves ({how:?})"),
             Self::Policy { at, target, policy: None } => write!(f, "at c{at}, the policy of {target:?} is deleted"),
             Self::Policy { at, target, policy: Some(policy) } => {
                 write!(f, "at c{at}, {target:?} gets the policy {}", serde_json::json!(policy))
             }
-            Self::Drain { at, drain: Drain { scope, service, percent, local, seconds } } => {
+            Self::Drain { at, drain: Drain { scope, service, percent, local, seconds, over } } => {
                 let local = if *local { " locally" } else { "" };
                 write!(f, "at c{at}, {scope} is drained{local} by {percent}% for {}", all(service))?;
+                over.map_or(Ok(()), |seconds| write!(f, ", over {seconds} s"))?;
                 seconds.map_or(Ok(()), |seconds| write!(f, ", for {seconds} s"))
             }
             Self::Drains(drains) => {
@@ -405,6 +464,10 @@ impl fmt::Display for Event {
             Self::Suspend { at, seconds } => write!(f, "c{at} suspends path health for {seconds} s"),
             Self::Rehearse { scope, lose: true } => write!(f, "what-if predicts the loss of {scope}, which follows"),
             Self::Rehearse { scope, .. } => write!(f, "what-if predicts a drain of {scope}, which follows"),
+            Self::Ramp { scope, seconds, restart } => {
+                write!(f, "{scope} is drained over {seconds} s")?;
+                restart.map_or(Ok(()), |(cluster, how)| write!(f, ", and c{cluster} restarts halfway ({how:?})"))
+            }
             Self::Backup { at } => write!(f, "at c{at}, policy is backed up"),
             Self::Restore { at } => write!(f, "at c{at}, the last backup is restored"),
             Self::Recover { at } => write!(f, "at c{at}, the quorum is recovered"),
@@ -416,6 +479,9 @@ impl fmt::Display for Event {
                 let what = if *pods { "all packets" } else { "the control plane's packets" };
                 write!(f, "{what} from c{from} to c{to}{} are dropped", if *one_way { "" } else { " and back" })
             }
+            Self::Isolate { cluster, replica } => write!(f, "replica c{cluster}-{replica} is cut off from the others"),
+            Self::FillDisk { cluster, replica } => write!(f, "the disk of replica c{cluster}-{replica} is full"),
+            Self::Source { cluster, fault } => write!(f, "the source of c{cluster} turns {fault:?}"),
             Self::Envoys { scope, state } => write!(f, "the Envoys in {scope} turn {state:?}"),
             Self::SlowLink { between: [a, b], milliseconds } => write!(f, "c{a} to c{b} takes {milliseconds} ms"),
             Self::ClockStep { cluster, seconds } => write!(f, "the clocks of c{cluster} are off by {seconds} s"),

@@ -9,10 +9,10 @@ mod documents;
 mod generate;
 mod history;
 mod oracle;
+mod process;
 mod run;
 mod shrink;
 mod system;
-#[cfg(test)]
 mod tests;
 mod validate;
 mod world;
@@ -25,19 +25,14 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use parking_lot::Mutex;
-use tracing_subscriber::EnvFilter;
-use tracing_subscriber::fmt::format::Writer;
 
 use self::history::History;
-use self::oracle::{Invariant, Violation};
-use self::run::run;
+use self::oracle::{Excuse, Invariant, Violation};
+use self::process::run;
 
 /// The allocator of `portolan` itself.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
-/// How often a shrunk history is run again, to see how reliably it fails.
-const REPLAYS: usize = 5;
 
 /// Runs random histories of whole federations in simulated time. Exits with 1 if one violates an invariant.
 ///
@@ -91,14 +86,19 @@ struct Totals {
     seconds: u64,
     /// The numbers of histories that exercised and that violated each invariant.
     invariants: BTreeMap<Invariant, (u64, u64)>,
+    /// The number of histories that needed each excuse.
+    excuses: BTreeMap<Excuse, u64>,
 }
 
 fn main() -> ExitCode {
-    let arguments = Arguments::parse();
-    let timer: fn(&mut Writer<'_>) -> std::fmt::Result =
-        |out| turmoil::sim_elapsed().map_or(Ok(()), |elapsed| write!(out, "{:.2}", elapsed.as_secs_f64()));
-    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| "off".into());
-    tracing_subscriber::fmt().with_env_filter(filter).with_timer(timer).with_ansi(false).init();
+    if std::env::args_os().nth(1).is_some_and(|it| it == process::WORKER) {
+        process::work();
+        return ExitCode::SUCCESS;
+    }
+    if cfg!(test) { tests::main() } else { explore_all(&Arguments::parse()) }
+}
+
+fn explore_all(arguments: &Arguments) -> ExitCode {
     let saved = match arguments.files.iter().map(|file| read(file)).collect::<Result<Vec<_>, _>>() {
         Ok(saved) => saved,
         Err(error) => {
@@ -108,8 +108,8 @@ fn main() -> ExitCode {
     };
     let histories = saved.into_iter().chain(arguments.seeds.clone().unwrap_or_default().map(generate::history));
     let totals = Mutex::new(Totals::default());
-    in_parallel(histories, arguments.jobs, |history| explore(history, &arguments, &totals));
-    let Totals { histories, seconds, invariants } = totals.into_inner();
+    in_parallel(histories, arguments.jobs, |history| explore(history, arguments, &totals));
+    let Totals { histories, seconds, invariants, excuses } = totals.into_inner();
     println!(
         "histories: {histories}; simulated seconds: {seconds}\n{:<14}{:>10}{:>10}",
         "INVARIANT", "EXERCISED", "VIOLATED"
@@ -117,6 +117,8 @@ fn main() -> ExitCode {
     for (invariant, (exercised, violated)) in &invariants {
         println!("{:<14}{exercised:>10}{violated:>10}", format!("{invariant:?}"));
     }
+    println!("{:<24}{:>10}", "EXCUSE", "NEEDED");
+    excuses.iter().for_each(|(excuse, needed)| println!("{:<24}{needed:>10}", format!("{excuse:?}")));
     if invariants.values().all(|(_, violated)| *violated == 0) { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
@@ -140,10 +142,11 @@ fn explore(history: History, arguments: &Arguments, totals: &Mutex<Totals>) {
         totals.histories += 1;
         totals.seconds += outcome.seconds;
         outcome.exercised.iter().for_each(|invariant| totals.invariants.entry(*invariant).or_default().0 += 1);
+        outcome.excuses.iter().for_each(|excuse| *totals.excuses.entry(*excuse).or_default() += 1);
         outcome.violation.iter().for_each(|violation| totals.invariants.entry(violation.invariant).or_default().1 += 1);
     }
     match outcome.violation {
-        None => println!("seed {}: ok, {} s, exercised {:?}", history.seed, outcome.seconds, outcome.exercised),
+        None => println!("seed {}: ok, {} s, messages {:016x}", history.seed, outcome.seconds, outcome.transcript),
         Some(violation) => report(history, violation, arguments),
     }
 }
@@ -154,8 +157,7 @@ fn report(mut history: History, mut violation: Violation, arguments: &Arguments)
         let invariant = violation.invariant;
         let same = |history: &History| run(history).violation.filter(|found| found.invariant == invariant);
         history = shrink::shrink(history, |shorter| same(shorter).map(|found| violation = found).is_some());
-        let repeats = (0..REPLAYS).filter_map(|_| same(&history)).count();
-        println!("seed {}, shrunk, fails in {repeats} of {REPLAYS} replays:\n{history}  {violation}", history.seed);
+        println!("seed {}, shrunk:\n{history}  {violation}", history.seed);
     }
     let file = arguments.report.join(format!("{}.yaml", history.seed));
     match std::fs::create_dir_all(&arguments.report).and_then(|()| std::fs::write(&file, to_yaml(&history))) {

@@ -3,22 +3,27 @@
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::documents;
 use crate::history::{Drain, Event, History, Policy, Stop, Target};
 use crate::oracle::ledger::Ledger;
-use crate::oracle::{Invariant, Oracle, REACTION, Violation};
-use crate::system::System;
+use crate::oracle::{Excuse, Invariant, Oracle, REACTION, Violation};
 use crate::system::replica::{Replica, Response};
+use crate::system::{System, transcript};
 
 /// The longest that the manual lets a write take, and a margin.
 const REQUEST_SECONDS: u64 = 70;
 
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Outcome {
     pub violation: Option<Violation>,
     pub exercised: BTreeSet<Invariant>,
+    pub excuses: BTreeSet<Excuse>,
     pub seconds: u64,
+    /// The hash of all messages.
+    pub transcript: u64,
 }
 
 pub struct Run {
@@ -33,6 +38,7 @@ pub struct Run {
     rolled_back_until: u64,
 }
 
+/// For [`crate::process`], which makes the run exact.
 pub fn run(history: &History) -> Outcome {
     let (system, oracle) = (System::start(history), Oracle::new());
     let mut run = Run { system, oracle, writes: 0, backup: None, lost_disks: BTreeSet::new(), rolled_back_until: 0 };
@@ -51,7 +57,8 @@ pub fn run(history: &History) -> Outcome {
         run.log_state();
     }
     run.oracle.report.exercise(Invariant::Runs, true);
-    Outcome { violation: violation.err(), exercised: run.oracle.report.exercised.clone(), seconds: run.now() }
+    let (exercised, excuses) = (run.oracle.report.exercised.clone(), run.oracle.report.excuses.clone());
+    Outcome { violation: violation.err(), exercised, excuses, seconds: run.now(), transcript: transcript::hash() }
 }
 
 impl Run {
@@ -79,7 +86,8 @@ impl Run {
         let world = self.system.world.lock();
         let mut others =
             (0..world.clusters.len()).filter(|it| world.clusters[*it].voter && !self.lost_disks.contains(it));
-        !world.partitions.is_empty() || others.any(|it| self.system.replicas[it].iter().any(|it| !it.state.ready.get()))
+        !(world.partitions.is_empty() && world.isolated.is_empty())
+            || others.any(|it| self.system.replicas[it].iter().any(|it| !it.state.ready.get()))
     }
 
     /// Sends a request to a replica of `cluster`. Returns `None` if none runs or answers.
@@ -151,6 +159,7 @@ impl Run {
                 self.check_explain()?;
             }
             Event::Rehearse { scope, lose } => self.rehearse(*scope, *lose)?,
+            Event::Ramp { scope, seconds, restart } => self.ramp(*scope, *seconds, *restart)?,
             Event::Renew { cluster } => self.renew(*cluster)?,
             _ => {}
         }
@@ -220,7 +229,7 @@ impl Run {
     fn note_disk(&mut self, cluster: usize, replica: usize, how: Stop, seconds: u64) {
         let clusters = self.system.world.lock().clusters.clone();
         let is_member = replica == 0 || clusters[cluster].replicas == 1;
-        if !clusters[cluster].voter || !is_member || matches!(how, Stop::Kill | Stop::PowerCut) {
+        if !clusters[cluster].voter || !is_member || !how.loses_data() {
             return;
         }
         self.lost_disks.insert(cluster);

@@ -1,21 +1,53 @@
+//! What `cargo test` runs.
+
 use std::path::Path;
+use std::process::ExitCode;
+
+use libtest_mimic::{Arguments, Failed, Trial};
 
 use crate::history::{Event, History};
-use crate::run::run;
-use crate::{generate, in_parallel, parse, read, shrink, to_yaml};
+use crate::process::run;
+use crate::{generate, parse, read, shrink, to_yaml};
 
-/// Runs the histories on all cores.
-#[test]
-fn saved_and_random_histories_hold() {
-    let files = std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("simulation/regressions")).unwrap();
-    let saved = Vec::from_iter(files.map(|entry| read(&entry.unwrap().path()).unwrap()));
-    assert!(!saved.is_empty());
-    let random = (0..).map(generate::history).filter(is_small).take(2);
-    in_parallel(random.chain(saved), None, |history| {
-        if let Some(violation) = run(&history).violation {
-            panic!("seed {}: {violation}\n{history}", history.seed);
-        }
+pub fn main() -> ExitCode {
+    let tests: [(&str, fn()); 5] = [
+        ("a_history_replays_exactly", a_history_replays_exactly),
+        ("a_history_is_saved_whole", a_history_is_saved_whole),
+        ("known_failures_are_valid", || drop(saved("known-failures"))),
+        ("a_history_that_names_a_missing_cluster_is_refused", a_history_that_names_a_missing_cluster_is_refused),
+        ("shrinking_keeps_only_what_the_failure_needs", shrinking_keeps_only_what_the_failure_needs),
+    ];
+    let tests = tests.map(|(name, test)| {
+        Trial::test(name, move || {
+            test();
+            Ok(())
+        })
     });
+    let random = (0..).map(generate::history).filter(is_small).take(2).map(|it| (format!("seed-{}", it.seed), it));
+    let histories =
+        random.chain(saved("regressions")).map(|(name, history)| Trial::test(name, move || holds(&history)));
+    libtest_mimic::run(&Arguments::from_args(), tests.into_iter().chain(histories).collect()).exit_code()
+}
+
+/// The histories in a folder, by name.
+fn saved(folder: &str) -> Vec<(String, History)> {
+    let files = std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("simulation").join(folder)).unwrap();
+    let files = files.map(|entry| entry.unwrap().path());
+    let all = Vec::from_iter(files.map(|file| (file.file_stem().unwrap().display().to_string(), read(&file).unwrap())));
+    assert!(!all.is_empty());
+    all
+}
+
+fn holds(history: &History) -> Result<(), Failed> {
+    run(history).violation.map_or(Ok(()), |violation| Err(format!("{violation}\n{history}").into()))
+}
+
+fn a_history_replays_exactly() {
+    let history = parse(include_str!("replay.yaml")).unwrap();
+    let first = run(&history);
+    assert_eq!(first.violation, None);
+    assert_eq!(run(&history), first);
+    assert_ne!(run(&History { seed: history.seed + 1, ..history }).transcript, first.transcript);
 }
 
 /// Whether it takes only seconds in a debug build.
@@ -23,21 +55,18 @@ fn is_small(history: &History) -> bool {
     history.clusters.iter().map(|it| it.replicas).sum::<usize>() <= 3 && history.steps.len() <= 30
 }
 
-#[test]
 fn a_history_is_saved_whole() {
     for history in (0..100).map(generate::history) {
         assert_eq!(parse(&to_yaml(&history)).unwrap(), history);
     }
 }
 
-#[test]
 fn a_history_that_names_a_missing_cluster_is_refused() {
     let text =
         "{seed: 1, clusters: [{region: 0, replicas: 1, voter: true}], steps: [{wait: 0, event: {Backup: {at: 1}}}]}";
     assert_eq!(parse(text).unwrap_err(), "step 1: there is no cluster 1; expected 0 to 0");
 }
 
-#[test]
 fn shrinking_keeps_only_what_the_failure_needs() {
     let fails = |history: &History| {
         let events = history.steps.iter().map(|step| &step.event);

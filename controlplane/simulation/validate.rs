@@ -28,6 +28,9 @@ pub fn validate(history: &History) -> Result<(), String> {
             | Event::Delete { cluster: at, .. }
             | Event::Export { cluster: at, .. }
             | Event::Restart { cluster: at, .. }
+            | Event::Isolate { cluster: at, .. }
+            | Event::FillDisk { cluster: at, .. }
+            | Event::Source { cluster: at, .. }
             | Event::ClockStep { cluster: at, .. }
             | Event::Renew { cluster: at }
             | Event::Suspend { at, .. }
@@ -46,13 +49,14 @@ pub fn validate(history: &History) -> Result<(), String> {
             Event::Pods { scope, .. } | Event::Envoys { scope, .. } | Event::Rehearse { scope, .. } => {
                 in_scope(&0, scope)
             }
+            Event::Ramp { scope, restart, .. } => in_scope(&restart.map_or(0, |(at, _)| at), scope),
             Event::Undrain { at, scope, .. } => in_scope(at, scope),
             Event::Drain { at, drain } => in_scope(at, &drain.scope),
             Event::Drains(drains) => drains.iter().flat_map(|(at, drain)| in_scope(at, &drain.scope)).collect(),
             Event::Route { route, .. } => {
                 Vec::from_iter(route.map(|it| ("percentage", it.canary_percent as usize, 101)))
             }
-            Event::Heal | Event::Settle => Vec::new(),
+            Event::Leave { .. } | Event::Misbehave { .. } | Event::Heal | Event::Settle => Vec::new(),
         };
         if let Some((what, index, count)) = references.into_iter().find(|(_, index, count)| index >= count) {
             return Err(format!("step {number}: there is no {what} {index}; expected 0 to {}", count - 1));

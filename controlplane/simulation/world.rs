@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
-use crate::history::{Cluster, EnvoyState, Event, Locality, PodState, Route, ZONES};
+use crate::history::{Cluster, EnvoyState, Event, Locality, PodState, Route, SourceFault, ZONES};
 use crate::system::envoy::{Forwarding, INBOUND_PORT};
 
 /// A replaced pod serves for this many more seconds, as with a `preStop` hook.
 const GRACE: u64 = 5;
 /// How long a control plane may take to read a change of its manifests.
-const NOTICE: u64 = 2;
+const NOTICE: u64 = 3;
 /// How long a zone still expects its former pods after a scale-down.
 const PEAK: u64 = 20;
 
@@ -46,6 +46,10 @@ pub struct World {
     pub topologies: Vec<usize>,
     /// Each direction in which control planes' packets are dropped, and whether those of pods are too.
     pub partitions: BTreeMap<(usize, usize), bool>,
+    /// By cluster and number, the replicas that are cut off from the others of their cluster.
+    pub isolated: BTreeSet<(usize, usize)>,
+    pub full_disks: BTreeSet<(usize, usize)>,
+    pub sources: BTreeMap<usize, SourceFault>,
     pub slow_links: BTreeMap<[usize; 2], u64>,
     /// By how many seconds each cluster's clocks are off.
     pub skews: BTreeMap<usize, i64>,
@@ -146,9 +150,10 @@ impl World {
         })
     }
 
-    /// Whether the control planes of two clusters can exchange packets.
+    /// Whether all replicas of two clusters, or of one, can exchange packets.
     pub fn are_linked(&self, a: usize, b: usize) -> bool {
-        !self.partitions.contains_key(&(a, b)) && !self.partitions.contains_key(&(b, a))
+        let is_split = self.isolated.iter().any(|(cluster, _)| [a, b].contains(cluster));
+        !is_split && !self.partitions.contains_key(&(a, b)) && !self.partitions.contains_key(&(b, a))
     }
 
     /// The pod at `address`, if it accepts connections.
@@ -158,7 +163,8 @@ impl World {
     }
 
     pub fn has_faults(&self) -> bool {
-        !(self.partitions.is_empty() && self.slow_links.is_empty() && self.skews.is_empty())
+        let Self { partitions, slow_links, skews, isolated, full_disks, sources, .. } = self;
+        partitions.len() + slow_links.len() + skews.len() + isolated.len() + full_disks.len() + sources.len() > 0
             || self.envoys.values().any(|envoy| envoy.state != EnvoyState::Running)
             || self.topologies.iter().any(|version| *version != self.topologies[0])
             || self
@@ -222,6 +228,14 @@ impl World {
                 self.partitions.insert((from, to), pods);
                 self.partitions.extend((!one_way).then_some(((to, from), pods)));
             }
+            Event::Isolate { cluster, replica } => {
+                let replicas = self.clusters[cluster].replicas;
+                self.isolated.extend((replicas > 1).then_some((cluster, replica.min(replicas - 1))));
+            }
+            Event::FillDisk { cluster, replica } => {
+                self.full_disks.insert((cluster, replica.min(self.clusters[cluster].replicas - 1)));
+            }
+            Event::Source { cluster, fault } => _ = self.sources.insert(cluster, fault),
             Event::SlowLink { between, milliseconds } => _ = self.slow_links.insert(between, milliseconds),
             Event::ClockStep { cluster, seconds } => _ = self.skews.insert(cluster, seconds),
             Event::Heal => {
@@ -229,6 +243,7 @@ impl World {
                 self.envoys.values_mut().for_each(|envoy| envoy.state = EnvoyState::Running);
                 self.topologies = vec![self.topologies[0]; self.clusters.len()];
                 (self.partitions, self.slow_links, self.skews) = Default::default();
+                (self.isolated, self.full_disks, self.sources) = Default::default();
             }
             _ => {}
         }

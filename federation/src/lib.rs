@@ -39,6 +39,8 @@ mod remote;
 #[doc(hidden)]
 pub mod remote_state;
 mod replicas;
+#[doc(hidden)]
+pub mod simulation;
 mod store;
 pub mod supervisor;
 pub mod tls;

@@ -19,6 +19,7 @@ use crate::gossip::state::{GossipState, Incoming};
 use crate::gossip::value;
 use crate::proto;
 use crate::proto::value::Body;
+use crate::simulation::spawn_blocking;
 
 const FORMAT: u32 = 1;
 /// The numbers of two fields of [`proto::StoredFacts`].
@@ -136,7 +137,7 @@ impl Records {
             let journals = journals.collect::<io::Result<_>>()?;
             records.try_for_each(write).map(|()| journals)
         };
-        tokio::task::spawn_blocking(write).await.map_err(io::Error::other)?
+        spawn_blocking(write).await.map_err(io::Error::other)?
     }
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use portolan_federation::disk::Disk;
 use portolan_federation::exchange::{Entries, Exchange, Snapshot};
+use portolan_federation::simulation::spawn_blocking;
 use portolan_topology::names::NodeName;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -76,7 +77,7 @@ fn encode(value: &impl Serialize) -> Bytes {
 async fn write(name: &'static str, disk: Arc<dyn Disk>, mut changes: watch::Receiver<Bytes>) {
     while changes.changed().await.is_ok() {
         let (disk, bytes) = (disk.clone(), changes.borrow_and_update().clone());
-        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || disk.write(name, &bytes)).await {
+        if let Ok(Err(error)) = spawn_blocking(move || disk.write(name, &bytes)).await {
             tracing::warn!(record = name, %error, "cannot save a record");
             if let Ok(Err(_)) = tokio::time::timeout(RETRY, changes.changed()).await {
                 return;

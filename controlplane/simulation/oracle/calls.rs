@@ -1,7 +1,10 @@
 //! The invariants about one client's calls. Each documented limit that excuses a failure is named where it applies.
 
+use std::net::IpAddr;
+
+use super::report::Limit::{AfterLastEvent, From, Lasting};
+use super::report::{Excuse, Invariant, Report};
 use super::rules::Rules;
-use super::{Invariant, Report};
 use crate::history::{EnvoyState, Locality, Name, PodState, canary_of, split};
 use crate::system::System;
 use crate::system::balancer::{Flow, flows};
@@ -13,10 +16,22 @@ use crate::world::{Pod, World};
 /// Path health may spend a few calls on tests of a faulty path.
 const TOLERANCE: f64 = 0.03;
 
-/// A cluster that probes, the name of a service port, and the cluster in which it probes that port.
-pub type Probed = (usize, String, usize);
+/// A client without a control plane fails over by itself to the `standbys` that it had, if they work.
+pub fn check_standbys(world: &World, client: &Client, standbys: &[IpAddr], report: &mut Report) {
+    let (from, backends) = (client.call.cluster, client.backends.borrow());
+    let works = |address: &&IpAddr| {
+        world.listening(**address).is_some_and(|pod| world.reaches_pods(from, pod.locality.cluster))
+    };
+    let Some(standby) = standbys.iter().find(works) else { return };
+    let flows = flows(world, from, &backends);
+    report.exercise(Invariant::Standbys, flows.iter().all(|flow| flow.group.priority > 0));
+    if flows.is_empty() {
+        let detail = format!("it has no control plane and no connection, though {standby} works");
+        report.find(Invariant::Standbys, format!("client {}", client.number), Lasting(0), detail);
+    }
+}
 
-/// A client that is connected to a running replica. Others keep their last configuration, which nothing is promised of.
+/// A client that behaves, and is connected to a running replica.
 pub struct Caller<'a> {
     pub system: &'a System,
     pub world: &'a World,
@@ -48,7 +63,8 @@ impl Caller<'_> {
     fn knows(&self, cluster: usize) -> bool {
         let own = self.client.call.cluster;
         let runs = |cluster: usize| self.system.replicas[cluster].iter().any(|replica| replica.state.ready.get());
-        cluster == own || (self.world.are_linked(own, cluster) && runs(cluster))
+        let hears = cluster == own || (self.world.are_linked(own, cluster) && runs(cluster));
+        hears && !self.world.sources.contains_key(&cluster)
     }
 
     fn is_exported(&self, cluster: usize) -> bool {
@@ -63,69 +79,137 @@ impl Caller<'_> {
         let runs_here = pods.iter().any(|pod| pod.locality.cluster == call.cluster && pod.state == PodState::Healthy);
         let hides_fault = pods.iter().any(|pod| matches!(pod.state, PodState::Failing | PodState::Refusing));
         let stays = self.flows().iter().any(|flow| flow.group.locality.cluster == call.cluster);
-        let exists = self.world.services.contains(&(call.cluster, canary.clone()));
-        if hides_fault || !exists || (stays && !runs_here) { f64::from(route.canary_percent) / 100.0 } else { 0.0 }
+        if hides_fault || !self.has_canary() || (stays && !runs_here) {
+            f64::from(route.canary_percent) / 100.0
+        } else {
+            0.0
+        }
     }
 
-    /// Whether Portolan is expected to move calls to `to`, away from where they fail.
-    fn may_rescue(&self, to: Locality) -> bool {
+    /// Whether all pods in `to` work, and the client may call them and reaches them.
+    fn is_usable(&self, to: Locality) -> bool {
         let (own, call) = (self.client.locality, &self.client.call);
         let is_routed = self.world.route(call.cluster, &call.service).is_some();
         let is_allowed = if is_routed { self.rules.allows_backend(to) } else { self.rules.allows(to) };
         // A service that is not exported stays in its cluster, and is not offered to others.
         let is_offered = to.cluster == own.cluster || (self.is_exported(to.cluster) && self.is_exported(own.cluster));
-        if !(is_allowed && is_offered && self.knows(to.cluster) && self.world.carries(own.cluster, to.cluster)) {
-            return false;
-        }
-        let failing = Vec::from_iter(self.flows().into_iter().filter(|flow| flow.success < 1.0));
-        if failing.is_empty() {
-            return true;
-        }
-        // Only path health can leave pods that are ready. It may be suspended, drains and configured capacity overrule it,
-        // and errors move calls out of their region only to named failover targets.
+        is_allowed && is_offered && self.is_sound(to) && self.world.carries(own.cluster, to.cluster)
+    }
+
+    fn is_sound(&self, to: Locality) -> bool {
+        let mut there = self.world.started(&self.client.call.service).filter(|pod| pod.locality == to).peekable();
+        there.peek().is_some() && there.all(|pod| pod.state == PodState::Healthy)
+    }
+
+    /// Whether `to` is in the client's region, or in one of its named failover targets.
+    fn is_near(&self, to: Locality) -> bool {
+        let own = self.client.locality;
         let targets = self.world.failover(self.world.topologies[own.cluster], own.region);
-        let is_near = to.region == own.region || targets.iter().any(|(region, _)| *region == to.region);
+        to.region == own.region || targets.iter().any(|(region, _)| *region == to.region)
+    }
+
+    /// Whether the configured capacity of `to` leaves room for all calls to the service, at the default target utilization.
+    fn has_room(&self, to: Locality) -> bool {
+        let service = &self.client.call.service;
+        let demand: u32 =
+            self.system.clients.values().filter(|it| it.call.service == *service).map(|it| it.rate.get()).sum();
+        let pods = self.world.started(service).filter(|pod| pod.locality == to).count() as f64;
+        self.rules.field("capacity")["requestsPerSecond"]
+            .as_f64()
+            .is_none_or(|each| 0.8 * each * pods >= f64::from(demand))
+    }
+
+    /// Why Portolan is not expected to move calls to the usable locality `to`, away from where they fail.
+    fn excuse(&self, to: Locality) -> Option<Excuse> {
+        let own = self.client.call.cluster;
+        if !self.knows(own) || !self.knows(to.cluster) {
+            return Some(Excuse::NoKnowledge);
+        }
+        // The safeguards are those of path health, which alone can leave pods that are ready.
+        let failing = Vec::from_iter(self.flows().into_iter().filter(|flow| flow.success < 1.0));
         // Behind a gateway, that cluster's own path health chooses among its zones.
-        let deciding =
-            [own.cluster, if self.world.share_network(own.cluster, to.cluster) { own.cluster } else { to.cluster }];
-        deciding.iter().all(|cluster| !self.rules.is_suspended(*cluster) && !self.rules.is_drained(*cluster, to))
-            && self.rules.field("capacity").is_null()
-            && (is_near || failing.iter().all(|flow| flow.lost == 1.0))
+        let deciding = [own, if self.world.share_network(own, to.cluster) { own } else { to.cluster }];
+        let safeguards = [
+            (Excuse::Suspension, deciding.iter().any(|cluster| self.rules.is_suspended(*cluster))),
+            (Excuse::Drain, deciding.iter().any(|cluster| self.rules.is_drained(*cluster, to))),
+            (Excuse::Capacity, !self.has_room(to)),
+            (Excuse::FailoverTargets, !self.is_near(to) && failing.iter().any(|flow| flow.success > 0.1)),
+        ];
+        safeguards.into_iter().find(|(_, applies)| *applies && !failing.is_empty()).map(|(excuse, _)| excuse)
+    }
+
+    /// Everything outside the control planes that its calls depend on. Only a change of it restarts their time limit.
+    pub fn situation(&self) -> String {
+        let (world, call) = (self.world, &self.client.call);
+        let pods = Vec::from_iter(
+            self.own_pods().map(|(at, pod)| (at, pod.state, pod.removed, world.listening(*at).is_some())),
+        );
+        let localities = Vec::from_iter(world.localities().map(|to| {
+            let drained =
+                [call.cluster, to.cluster].map(|it| (self.rules.is_drained(it, to), self.rules.is_suspended(it)));
+            (self.is_usable(to), self.knows(to.cluster), self.is_near(to), self.has_room(to), drained)
+        }));
+        let envoys = Vec::from_iter(world.envoys.values().map(|envoy| envoy.state));
+        let paths = Vec::from_iter(
+            (0..world.clusters.len()).map(|to| (world.are_connected(call.cluster, to), self.is_exported(to))),
+        );
+        let route = (world.route(call.cluster, &call.service), self.has_canary());
+        let client = (self.client.rate.get() > 0, self.client.replica.get());
+        format!("{:?}", (pods, localities, envoys, paths, route, client, self.rules.levels))
+    }
+
+    fn has_canary(&self) -> bool {
+        self.world.services.contains(&(self.client.call.cluster, canary_of(&self.client.call.service)))
+    }
+
+    /// The pods that it must be able to reach without its control plane.
+    pub fn standbys(&self) -> Vec<IpAddr> {
+        let (own, call) = (self.client.call.cluster, &self.client.call);
+        let is_standby = |to: Locality| {
+            self.is_usable(to)
+                && self.is_near(to)
+                && self.knows(own)
+                && self.knows(to.cluster)
+                && !self.rules.is_drained(own, to)
+        };
+        let is_plain = call.name != Name::Pod && self.world.route(own, &call.service).is_none();
+        let pods = self.world.listed(&call.service).filter(|(_, pod)| pod.state == PodState::Healthy);
+        pods.filter(|(_, pod)| is_plain && is_standby(pod.locality)).map(|(address, _)| *address).collect()
     }
 
     /// Calls to a Pod's name go to that pod alone, and succeed while it works.
-    fn check_pod_name(&self, report: &mut Report) {
+    fn check_pod_name(&self, deadline: u64, report: &mut Report) {
         let call = &self.client.call;
         let named = self.world.listed(&call.service).find(|(_, pod)| pod.locality.cluster == call.cluster);
         let works = named.is_some_and(|(_, pod)| pod.state == PodState::Healthy && self.rules.allows(pod.locality));
         let strays =
             self.destinations().flat_map(|group| &group.healthy).any(|it| named.is_none_or(|pod| it.ip() != *pod.0));
-        if strays || (works && self.success() < 1.0 - TOLERANCE) {
-            report.once_settled(
-                Invariant::CallsSucceed,
-                self.subject(),
-                90,
-                format!("it dials {named:?}; {}", self.describe()),
-            );
+        let is_wrong = strays || (works && self.success() < 1.0 - TOLERANCE);
+        if is_wrong && !report.excuse(Excuse::NoKnowledge, !self.knows(call.cluster)) {
+            let detail = format!("it dials {named:?}; {}", self.describe());
+            report.find(Invariant::CallsSucceed, self.subject(), From(deadline), detail);
         }
     }
 
-    pub fn check_success(&self, report: &mut Report) {
+    /// Calls may fail until the second `deadline`.
+    pub fn check_success(&self, deadline: u64, report: &mut Report) {
         if self.client.call.name == Name::Pod {
-            return self.check_pod_name(report);
+            return self.check_pod_name(deadline, report);
         }
-        let pods = Vec::from_iter(self.world.started(&self.client.call.service));
-        let is_sound = |to: &Locality| {
-            let mut there = pods.iter().filter(|pod| pod.locality == *to).peekable();
-            there.peek().is_some() && there.all(|pod| pod.state == PodState::Healthy)
-        };
-        let Some(usable) = self.world.localities().filter(is_sound).find(|to| self.may_rescue(*to)) else { return };
-        let failed = 1.0 - self.success();
-        report.exercise(Invariant::CallsSucceed, !is_sound(&self.client.locality));
-        if failed > self.broken_canary() + TOLERANCE {
-            let detail =
-                format!("{:.0}% of its calls fail, though {usable} works; {}", 100.0 * failed, self.describe());
-            report.once_settled(Invariant::CallsSucceed, self.subject(), 90, detail);
+        let (usable, failed) = (self.world.localities().filter(|to| self.is_usable(*to)), 1.0 - self.success());
+        // `None` is the least.
+        let Some((excuse, usable)) = usable.map(|to| (self.excuse(to), to)).min() else { return };
+        report.exercise(Invariant::CallsSucceed, excuse.is_none() && !self.is_sound(self.client.locality));
+        if failed <= TOLERANCE {
+            return;
+        }
+        match excuse.or((failed <= self.broken_canary() + TOLERANCE).then_some(Excuse::BrokenCanary)) {
+            Some(excuse) => _ = report.excuse(excuse, true),
+            None => {
+                let detail =
+                    format!("{:.0}% of its calls fail, though {usable} works; {}", 100.0 * failed, self.describe());
+                report.find(Invariant::CallsSucceed, self.subject(), From(deadline), detail);
+            }
         }
     }
 
@@ -134,25 +218,18 @@ impl Caller<'_> {
         self.backends.iter().flat_map(|backend| &backend.groups).filter(|group| !group.healthy.is_empty())
     }
 
-    /// What its control plane probes for it, and whether that accepts connections.
-    pub fn probes(&self) -> impl Iterator<Item = (Probed, bool)> {
-        self.backends.iter().flat_map(move |backend| {
-            backend.groups.iter().filter(|group| !group.healthy.is_empty()).map(move |group| {
-                let (from, to) = (self.client.call.cluster, group.locality.cluster);
-                let listens = group.healthy.iter().any(|address| self.world.listening(address.ip()).is_some());
-                let answers = group.locality.zone.is_none() || (listens && self.world.reaches_pods(from, to));
-                ((from, backend.cluster.clone(), to), answers)
-            })
-        })
-    }
-
     /// Returns whether the client follows the restrictions of its replica's policy.
     pub fn check_restrictions(&self, report: &mut Report) -> bool {
         report.exercise(Invariant::Restrictions, self.rules.is_restricted());
         let forbidden = Vec::from_iter(self.destinations().filter(|group| !self.rules.allows(group.locality)));
         for group in &forbidden {
             let detail = format!("it may call {} at priority {}", group.locality, group.priority);
-            report.lasting(Invariant::Restrictions, format!("{} to {}", self.subject(), group.locality), 20, detail);
+            report.find(
+                Invariant::Restrictions,
+                format!("{} to {}", self.subject(), group.locality),
+                Lasting(20),
+                detail,
+            );
         }
         forbidden.is_empty()
     }
@@ -167,14 +244,14 @@ impl Caller<'_> {
         let rules = policies.map(|shown| Rules::new(self.world, &self.client.call, shown));
         for group in self.destinations().filter(|group| rules.iter().all(|rules| !rules.allows(group.locality))) {
             let detail = format!("a replica with older policy lets it call {} again", group.locality);
-            report.lasting(Invariant::Restrictions, self.subject(), 0, detail);
+            report.find(Invariant::Restrictions, self.subject(), Lasting(0), detail);
         }
     }
 
     /// The pods of the dialed service and its canary.
-    fn own_pods(&self) -> impl Iterator<Item = &Pod> {
+    fn own_pods(&self) -> impl Iterator<Item = (&IpAddr, &Pod)> {
         let services = [self.client.call.service.clone(), canary_of(&self.client.call.service)];
-        self.world.pods.values().filter(move |pod| services.contains(&pod.service))
+        self.world.pods.iter().filter(move |(_, pod)| services.contains(&pod.service))
     }
 
     /// Whether nothing tells the client's control plane that the gateways of `cluster` are a network gateway.
@@ -198,20 +275,22 @@ impl Caller<'_> {
                 let is_current = match self.world.envoys.get(&address.ip()) {
                     Some(envoy) => {
                         let of = envoy.locality.cluster;
-                        (of == self.client.call.cluster || self.assumes_gateway(of)) && self.own_pods().any(is_ready)
+                        let is_own = of == self.client.call.cluster;
+                        (is_own || report.excuse(Excuse::LostGatewayState, self.assumes_gateway(of)))
+                            && self.own_pods().any(|(_, pod)| is_ready(pod))
                     }
                     None => is_ready(&self.world.pods[&address.ip()]),
                 };
                 if !is_current {
                     let detail = format!("it is served {address} in {} as healthy", group.locality);
-                    report.once_settled(Invariant::Current, self.subject(), 60, detail);
+                    report.find(Invariant::Current, self.subject(), AfterLastEvent(60), detail);
                 }
             }
         }
     }
 
     /// Whether the client's calls are in its own zone. `None` if they need not be.
-    pub fn is_home(&self) -> Option<bool> {
+    pub fn is_home(&self, report: &mut Report) -> Option<bool> {
         let (own, call) = (self.client.locality, &self.client.call);
         let has_pods = |service: &str| self.world.started(service).any(|pod| pod.locality == own);
         let route = self.world.route(call.cluster, &call.service);
@@ -226,25 +305,31 @@ impl Caller<'_> {
             .listed(&call.service)
             .any(|(address, pod)| pod.locality == own && pod.state == PodState::Starting && counts_as_failed(address));
         let belongs = call.name != Name::Pod
-            && !looks_failed
             && has_pods(&call.service)
             && route.is_none_or(|it| {
                 self.rules.allows_backend(own) && (it.canary_percent == 0 || has_pods(&canary_of(&call.service)))
             })
             && self.rules.allows(own)
             && !self.rules.is_drained(own.cluster, own)
-            && (prefers_zone && self.rules.field("capacity").is_null());
+            && prefers_zone;
         let home: f64 = self.flows().iter().filter(|flow| flow.group.locality == own).map(|flow| flow.share).sum();
-        belongs.then_some(home > 1.0 - TOLERANCE)
+        let is_home = home > 1.0 - TOLERANCE;
+        let excuses =
+            [(Excuse::StartingPods, looks_failed), (Excuse::PastSpill, !self.rules.field("capacity").is_null())];
+        let is_excused = excuses.into_iter().any(|(excuse, applies)| {
+            report.excuse(excuse, applies && belongs && !is_home);
+            applies
+        });
+        (belongs && !is_excused).then_some(is_home)
     }
 
     /// `was_home`: it has been home since the last event that may move it.
     pub fn report_away(&self, was_home: bool, report: &mut Report) {
         if was_home {
-            report.lasting(Invariant::Home, format!("{} left", self.subject()), 3, self.describe());
+            report.find(Invariant::Home, format!("{} left", self.subject()), Lasting(3), self.describe());
         } else {
             // A hold-down grows to 4 minutes, and a path that failed is tested for up to 10.
-            report.once_settled(Invariant::Home, format!("{} is away", self.subject()), 900, self.describe());
+            report.find(Invariant::Home, format!("{} is away", self.subject()), AfterLastEvent(900), self.describe());
         }
     }
 }

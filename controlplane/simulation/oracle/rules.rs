@@ -17,7 +17,7 @@ pub struct Rules<'a> {
     topology: usize,
     shown: &'a Shown,
     /// The `spec` of the port's, the Service's and the Namespace's policy, in that order.
-    levels: [&'a Value; 3],
+    pub levels: [&'a Value; 3],
 }
 
 impl<'a> Rules<'a> {

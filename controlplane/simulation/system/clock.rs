@@ -1,4 +1,4 @@
-//! Wall clocks in simulated time. Several simulations share the process, so each host's clock is found by its runtime.
+//! Wall clocks in simulated time. Each host's clock is found by its runtime.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicI64, Ordering};

@@ -72,11 +72,17 @@ impl Envoy {
             if let Some(replica) = replica
                 && let Ok(channel) = xds::connect(&self.net, replica, Some(self.tls.clone())).await
             {
-                let subscribe = xds::subscribe(channel.clone(), self.node(), |response| {
-                    response.into_iter().for_each(|response| resources.accept(response));
-                    self.net.world.lock().envoys.get_mut(&self.address).unwrap().forwarding = resources.forwarding();
-                    resources.subscriptions()
-                });
+                let subscribe = xds::subscribe(
+                    channel.clone(),
+                    self.node(),
+                    || None,
+                    |response| {
+                        response.into_iter().for_each(|response| resources.accept(response));
+                        self.net.world.lock().envoys.get_mut(&self.address).unwrap().forwarding =
+                            resources.forwarding();
+                        resources.subscriptions()
+                    },
+                );
                 let calls = |_| self.forwarded.borrow_mut().remove(&self.address).unwrap_or_default().into_report();
                 // The calls from before this connection are not reported.
                 calls(0);

@@ -1,6 +1,7 @@
 //! The system under test: real control planes, and model clients and Envoys, on turmoil's hosts, in simulated time.
 
 pub mod balancer;
+mod certificates;
 pub mod client;
 mod clock;
 mod disk;
@@ -11,25 +12,25 @@ mod net;
 pub mod replica;
 pub mod resources;
 mod tally;
+pub mod transcript;
 #[path = "../../tests/integration/common/net.rs"]
 mod turmoil_net;
 mod xds;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
 use parking_lot::Mutex;
-use portolan_federation::certs;
-use portolan_federation::tls::Credentials;
+use portolan_federation::identity::SpiffeId;
 use portolan_topology::names::ClusterName;
-use portolan_topology::topology::Topology;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
+use tokio_util::sync::CancellationToken;
 
 use self::client::Client;
 use self::envoy::Envoy;
@@ -41,6 +42,8 @@ use crate::history::{Call, EnvoyState, Event, History, Stop};
 use crate::world::World;
 
 const TICK: Duration = Duration::from_millis(20);
+/// The start of 2030.
+const BEGINNING: Timestamp = Timestamp::constant(1_893_456_000, 0);
 
 pub struct System {
     sim: turmoil::Sim<'static>,
@@ -51,12 +54,11 @@ pub struct System {
     envoys: Vec<Rc<Envoy>>,
     forwarded: Rc<RefCell<Forwarded>>,
     backends: Arc<Mutex<Backends>>,
-    began: Timestamp,
     rng: StdRng,
-    folder: tempfile::TempDir,
 }
 
 impl System {
+    /// Keeps its files in the current folder.
     pub fn start(history: &History) -> Self {
         let sim = turmoil::Builder::new()
             .rng_seed(history.seed)
@@ -64,25 +66,20 @@ impl System {
             .tick_duration(TICK)
             .tcp_capacity(4096)
             .build();
-        let (world, folder) = (World::new(&history.clusters), tempfile::tempdir().unwrap());
-        let (topology, began) =
-            (Topology::parse("topology", &documents::topology(&world, 0)).unwrap().0, Timestamp::now());
-        let certificates = folder.path().join("certificates");
-        certs::dev(&certificates, &topology, &[], began).unwrap();
-        let (world, rng) = (Arc::new(Mutex::new(world)), StdRng::seed_from_u64(history.seed));
+        let (world, rng) = (Arc::new(Mutex::new(World::new(&history.clusters))), StdRng::seed_from_u64(history.seed));
         let (replicas, clients, envoys, forwarded, backends) = Default::default();
-        let mut this = Self { sim, world, replicas, clients, envoys, forwarded, backends, began, rng, folder };
+        let mut this = Self { sim, world, replicas, clients, envoys, forwarded, backends, rng };
         for (cluster, spec) in history.clusters.iter().enumerate() {
-            let folder = this.folder.path().join(cluster.to_string());
+            let folder = PathBuf::from(format!("c{cluster}"));
             std::fs::create_dir_all(folder.join("manifests")).unwrap();
-            let files = certs::files_of(&certificates, &ClusterName::new(format!("c{cluster}")).unwrap());
+            let id = SpiffeId::of_cluster(documents::FEDERATION, &name(cluster)).unwrap();
             let lease = Arc::new(lease::SimLease::default());
             let replicas = (0..spec.replicas).map(|number| {
                 let replica = Rc::new(Replica {
                     number,
                     net: this.net(cluster),
                     folder: folder.clone(),
-                    credentials: Arc::new(Credentials::from_files(&files).unwrap()),
+                    credentials: Arc::new(certificates::credentials(&id)),
                     lease: lease.clone(),
                     clock: Arc::default(),
                     disk: disk::SimDisk::default(),
@@ -96,21 +93,17 @@ impl System {
             let replicas = replicas.collect();
             this.replicas.push(replicas);
         }
-        this.start_envoys(&certificates, &topology);
+        this.start_envoys();
         this.write_files();
         this
     }
 
-    fn start_envoys(&mut self, certificates: &Path, topology: &Topology) {
+    fn start_envoys(&mut self) {
         let envoys = Vec::from_iter(self.world.lock().envoys.iter().map(|(address, it)| (*address, it.locality)));
-        if !envoys.is_empty() {
-            certs::dev_gateways(certificates, topology, self.began).unwrap();
-        }
         for (address, locality) in envoys {
-            let files =
-                certs::gateway_files(certificates, &ClusterName::new(format!("c{}", locality.cluster)).unwrap());
+            let id = SpiffeId::of_network_gateway(documents::FEDERATION, &name(locality.cluster));
             let server = self.replicas[locality.cluster][0].credentials.id().clone();
-            let tls = Credentials::from_files(&files).unwrap().client(server).unwrap();
+            let tls = certificates::credentials(&id).client(server).unwrap();
             let (net, forwarded) = (self.net(locality.cluster), self.forwarded.clone());
             let envoy = Rc::new(Envoy { address, locality, net, tls, forwarded });
             self.envoys.push(envoy.clone());
@@ -143,7 +136,7 @@ impl System {
 
     /// The true time of day.
     pub fn wall(&self) -> Timestamp {
-        self.began + self.sim.elapsed()
+        BEGINNING + self.sim.elapsed()
     }
 
     /// Lets a second pass. Fails if a control plane has failed.
@@ -152,6 +145,9 @@ impl System {
             let world = self.world.lock();
             (world.now, world.skews.clone())
         };
+        for replica in Vec::from_iter(self.all_replicas().filter(|it| it.state.has_exited.take()).cloned()) {
+            self.sim.crash(replica.host());
+        }
         let is_due = |replica: &&Rc<Replica>| replica.state.down.get().is_some_and(|(until, _)| until <= now);
         for replica in Vec::from_iter(self.all_replicas().filter(is_due).cloned()) {
             replica.state.down.set(None);
@@ -189,11 +185,19 @@ impl System {
         }
         match event {
             Event::Call { client, call, rate } => self.call(*client, call, *rate),
+            Event::Leave { client } => self.clients.remove(client).into_iter().for_each(|it| it.leave.cancel()),
+            Event::Misbehave { client, how } => {
+                self.clients.get(client).into_iter().for_each(|it| _ = it.misbehavior.send_replace(Some(*how)));
+            }
             Event::Restart { cluster, replica, how, seconds } => self.stop(*cluster, *replica, *how, *seconds),
             Event::Heal => {
                 self.all_replicas().for_each(|it| it.state.down.update(|down| down.map(|(_, off)| (0, off))));
+                self.clients.values().for_each(|it| _ = it.misbehavior.send_if_modified(|it| it.take().is_some()));
             }
             _ => {}
+        }
+        for replica in self.all_replicas() {
+            replica.disk.set_full(self.world.lock().full_disks.contains(&(replica.net.cluster, replica.number)));
         }
         self.write_files();
         self.wire();
@@ -220,32 +224,39 @@ impl System {
         }
         let client = Rc::new(Client {
             number,
+            host: format!("client-{number}-{:x}", self.rng.random::<u16>()),
             call: call.clone(),
             locality: self.world.lock().locality(call.cluster, call.zone),
             net: self.net(call.cluster),
             rate: rate.into(),
             backends: RefCell::default(),
             replica: None.into(),
+            misbehavior: Default::default(),
+            leave: CancellationToken::new(),
             rng: StdRng::seed_from_u64(self.rng.random()).into(),
             forwarded: self.forwarded.clone(),
         });
-        self.sim.client(format!("client-{number}"), client.clone().run());
+        self.sim.client(client.host.as_str(), client.clone().run());
         self.clients.insert(number, client);
     }
 
     fn stop(&mut self, cluster: usize, replica: usize, how: Stop, seconds: u64) {
         let replica = self.replicas[cluster][replica.min(self.replicas[cluster].len() - 1)].clone();
         let (state, disk) = (&replica.state, &replica.disk);
-        state.down.set(Some((self.world.lock().now + seconds, how != Stop::Kill)));
+        state.down.set(Some((self.world.lock().now + seconds, !matches!(how, Stop::Graceful | Stop::Kill))));
         // A machine without power is cut off first, so that it closes no connection.
         self.wire();
-        self.sim.crash(replica.host());
+        if how == Stop::Graceful {
+            state.stop.borrow().cancel()
+        } else {
+            self.sim.crash(replica.host())
+        }
         state.ready.set(false);
-        state.has_lost_data.update(|lost| lost || !matches!(how, Stop::Kill | Stop::PowerCut));
+        state.has_lost_data.update(|lost| lost || how.loses_data());
         state.shown.take();
         state.requests.take();
         match how {
-            Stop::Kill => {}
+            Stop::Graceful | Stop::Kill => {}
             Stop::PowerCut => disk.replace(disk.durable()),
             Stop::Wiped => disk.replace(disk::Contents::default()),
             Stop::Damaged => disk.damage(),
@@ -258,14 +269,19 @@ impl System {
         let world = self.world.lock();
         let replicas =
             self.all_replicas().map(|it| (it.host(), it.net.cluster, it.state.down.get().is_some_and(|it| it.1)));
-        let clients = self.clients.values().map(|it| (format!("client-{}", it.number), it.call.cluster, false));
+        let clients = self.clients.values().map(|it| (it.host.clone(), it.call.cluster, false));
         let is_silent = |envoy: &Envoy| world.envoys[&envoy.address].state == EnvoyState::Silent;
         let envoys = self.envoys.iter().map(|it| (it.host(), it.net.cluster, is_silent(it)));
         let hosts = Vec::from_iter(replicas.chain(clients).chain(envoys));
+        let are_split = |cluster: usize, pair: [&str; 2]| {
+            let ends = Vec::from_iter(self.replicas[cluster].iter().filter(|it| pair.contains(&it.host().as_str())));
+            ends.len() == 2 && ends.iter().any(|it| world.isolated.contains(&(cluster, it.number)))
+        };
         for (from, source, is_off) in &hosts {
             for (to, destination, other_is_off) in hosts.iter().filter(|(to, ..)| to != from) {
                 let (from, to) = (from.as_str(), to.as_str());
-                if *is_off || *other_is_off || world.partitions.contains_key(&(*source, *destination)) {
+                let is_cut = world.partitions.contains_key(&(*source, *destination)) || are_split(*source, [from, to]);
+                if *is_off || *other_is_off || is_cut {
                     self.sim.partition_oneway(from, to);
                 } else {
                     self.sim.repair_oneway(from, to);
@@ -290,4 +306,8 @@ impl System {
             replace(&folder.join("manifests/all.json"), documents::manifests(&world, cluster));
         }
     }
+}
+
+fn name(cluster: usize) -> ClusterName {
+    ClusterName::new(format!("c{cluster}")).unwrap()
 }

@@ -11,6 +11,8 @@ use parking_lot::Mutex;
 use portolan_federation::net::{BoxStream, Listener, Net};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
+use super::replica::PLAINTEXT_PORT;
+use super::transcript;
 use super::turmoil_net::SimNet;
 use crate::history::EnvoyState;
 use crate::world::World;
@@ -76,16 +78,21 @@ impl ClusterNet {
     }
 }
 
+async fn dial_host(address: &str) -> io::Result<BoxStream> {
+    Ok(transcript::follow(SimNet.dial(address).await?, !address.ends_with(&format!(":{PLAINTEXT_PORT}"))))
+}
+
 #[async_trait]
 impl Net for ClusterNet {
     async fn dial(&self, address: &str) -> io::Result<BoxStream> {
         if let Some((cluster, port)) = address.strip_prefix("peers-").and_then(|rest| rest.split_once(':')) {
             let cluster = cluster.parse().unwrap();
             let replica = self.backends.lock().next(cluster).unwrap_or(0);
-            return SimNet.dial(&format!("{}:{port}", host(cluster, replica))).await;
+            return dial_host(&format!("{}:{port}", host(cluster, replica))).await;
         }
         let modeled = address.parse::<SocketAddr>().ok().and_then(|to| Some((to, self.connects(to)?)));
-        let Some((to, (reached, listens))) = modeled else { return SimNet.dial(address).await };
+        let Some((to, (reached, listens))) = modeled else { return dial_host(address).await };
+        transcript::add(to);
         tokio::time::sleep(Duration::from_millis(10)).await;
         match (reached, listens) {
             (false, _) => pending().await,

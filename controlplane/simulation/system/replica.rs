@@ -1,6 +1,7 @@
 //! One control plane replica on its own host, started as `portolan serve` starts it, and read through its admin API.
 
 use std::cell::{Cell, RefCell};
+use std::future::pending;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -20,11 +21,13 @@ use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use serde_json::Value;
 use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
 
 use super::clock::WallClock;
 use super::disk::{Contents, SimDisk};
 use super::lease::SimLease;
 use super::net::{ClusterNet, host};
+use super::transcript;
 use crate::oracle::rules::list;
 
 pub const XDS_PORT: u16 = 7444;
@@ -54,6 +57,10 @@ impl Shown {
         self.policies["revision"].as_u64().unwrap_or(0)
     }
 
+    pub fn group(&self) -> &Value {
+        &self.status["policy"]["group"]
+    }
+
     pub fn reports_lost_policy(&self) -> bool {
         list(&self.status["problems"])
             .iter()
@@ -81,6 +88,10 @@ pub struct State {
     pub snapshot: RefCell<Contents>,
     /// When a stopped replica starts again, and whether its machine is off until then.
     pub down: Cell<Option<(u64, bool)>>,
+    /// Asks it to stop gracefully.
+    pub stop: RefCell<CancellationToken>,
+    /// Whether its program has ended, so that its connections must close.
+    pub has_exited: Cell<bool>,
     pub ready: Cell<bool>,
     /// Whether its disk has lost something since it was last ready.
     pub has_lost_data: Cell<bool>,
@@ -133,6 +144,9 @@ impl Replica {
     /// Runs the control plane until its host crashes. Returns only if it fails.
     pub async fn run(self: Rc<Self>) -> turmoil::Result {
         self.clock.install();
+        self.state.has_exited.set(false);
+        let stop = CancellationToken::new();
+        self.state.stop.replace(stop.clone());
         self.state.starts.update(|starts| starts + 1);
         // A voter with a damaged store refuses to start, and the manual says to move the store away.
         if self.net.world.lock().clusters[self.net.cluster].voter && self.disk.open_store().is_err() {
@@ -170,9 +184,11 @@ impl Replica {
             }
         };
         tokio::select! {
-            failure = running.run_until(std::future::pending()) => Ok(failure?),
-            failure = observe => failure,
+            stopped = running.run_until(stop.cancelled()) => stopped?,
+            Some(failure) = stop.run_until_cancelled(observe) => return failure,
         }
+        self.state.has_exited.set(true);
+        pending().await
     }
 }
 
@@ -185,5 +201,6 @@ async fn send(line: &str, body: String) -> turmoil::Result<Response> {
     tokio::spawn(connection);
     let (head, body) = sender.send_request(request.body(Full::new(Bytes::from(body)))?).await?.into_parts();
     let body = body.collect().await?.to_bytes();
+    transcript::add(&body);
     Ok((head.status.as_u16(), serde_json::from_slice(&body).unwrap_or_else(|_| String::from_utf8_lossy(&body).into())))
 }

@@ -1,6 +1,7 @@
 //! The ADS and LRS streams of a model client or Envoy.
 
 use std::collections::BTreeSet;
+use std::future::pending;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,6 +12,7 @@ use envoy_types::pb::envoy::service::discovery::v3::aggregated_discovery_service
 use envoy_types::pb::envoy::service::discovery::v3::{DiscoveryRequest, DiscoveryResponse};
 use envoy_types::pb::envoy::service::load_stats::v3::LoadStatsRequest;
 use envoy_types::pb::envoy::service::load_stats::v3::load_reporting_service_client::LoadReportingServiceClient;
+use envoy_types::pb::google::rpc::Status;
 use hyper_util::rt::TokioIo;
 use portolan_federation::net::Net as _;
 use portolan_federation::tls;
@@ -22,6 +24,7 @@ use tonic::transport::{Channel, Endpoint, Uri};
 use super::net::{ClusterNet, host};
 use super::replica::{PLAINTEXT_PORT, XDS_PORT};
 use super::resources::TYPES;
+use crate::history::Misbehavior;
 
 /// The names to subscribe to, by index into [`TYPES`].
 pub type Names = [BTreeSet<String>; 4];
@@ -50,6 +53,7 @@ pub async fn connect(net: &ClusterNet, replica: usize, tls: Option<Arc<ClientCon
 pub async fn subscribe(
     channel: Channel,
     node: Node,
+    misbehavior: impl Fn() -> Option<Misbehavior>,
     mut accept: impl FnMut(Option<&DiscoveryResponse>) -> Names,
 ) -> turmoil::Result {
     let (sender, outgoing) = mpsc::unbounded_channel();
@@ -57,6 +61,14 @@ pub async fn subscribe(
     let (mut node, mut sent) = (Some(node), Names::default());
     // Sends each request whose names have changed, and the ACK of `response`.
     let mut answer = |response: Option<DiscoveryResponse>| {
+        if let Some(DiscoveryResponse { type_url, nonce, .. }) = &response
+            && misbehavior() == Some(Misbehavior::Rejects)
+        {
+            let request = requests.iter_mut().find(|it| it.type_url == *type_url).unwrap();
+            request.response_nonce.clone_from(nonce);
+            let error_detail = Some(Status { code: 3, message: "rejected".to_owned(), details: Vec::new() });
+            return drop(sender.send(DiscoveryRequest { error_detail, ..request.clone() }));
+        }
         let names = accept(response.as_ref());
         for ((request, names), sent) in requests.iter_mut().zip(names).zip(&mut sent) {
             let answered = response.as_ref().filter(|it| it.type_url == request.type_url);
@@ -75,6 +87,9 @@ pub async fn subscribe(
     let mut service = AggregatedDiscoveryServiceClient::new(channel);
     let mut responses = service.stream_aggregated_resources(UnboundedReceiverStream::new(outgoing)).await?.into_inner();
     while let Some(response) = responses.message().await? {
+        if misbehavior() == Some(Misbehavior::Stalls) {
+            return pending().await;
+        }
         answer(Some(response));
     }
     Err("the stream ended".into())

@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use super::record;
 use super::watermark::Watermark;
 use crate::disk::{Store, is_shortage};
+use crate::simulation::spawn_blocking;
 
 /// This member's Raft id.
 pub(super) const MEMBER_ID: &[u8] = b"meta/seat";
@@ -102,7 +103,7 @@ impl Storage {
     /// Waits for a write in progress and rejects later ones: openraft's snapshot tasks outlive its shutdown.
     pub(super) async fn close(&self) {
         let closed = Arc::clone(&self.closed);
-        let _ = tokio::task::spawn_blocking(move || *closed.lock() = true).await;
+        let _ = spawn_blocking(move || *closed.lock() = true).await;
     }
 }
 
@@ -110,5 +111,5 @@ impl Storage {
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
-    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
+    spawn_blocking(work).await.map_err(io::Error::other)?
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use portolan_federation::disk::Disk;
+use portolan_federation::simulation::spawn_blocking;
 use portolan_topology::changes::Selection;
 
 use super::core::{Core, timestamp};
@@ -45,7 +46,7 @@ impl Saver {
                 services.is_none_or(|(whole, it)| logged(self.services.write(&*self.disk, whole, &it)).is_some());
             (self, plans, services)
         };
-        let (mut this, plans, services) = tokio::task::spawn_blocking(write).await.ok()?;
+        let (mut this, plans, services) = spawn_blocking(write).await.ok()?;
         if !plans {
             this.confirm_at = now;
         }

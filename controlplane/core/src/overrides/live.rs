@@ -11,6 +11,7 @@ use portolan_federation::Federation;
 use portolan_federation::clock;
 use portolan_federation::disk::Disk;
 use portolan_federation::exchange::{Entries, Snapshot};
+use portolan_federation::simulation::spawn_blocking;
 use portolan_topology::names::{ClusterName, NodeName};
 use rand::RngExt as _;
 use rand::rngs::StdRng;
@@ -311,7 +312,7 @@ impl Inner {
                 (*self.to_save.borrow(), state.set.save(self.now(), clock::now()))
             };
             let disk = disk.clone();
-            let written = tokio::task::spawn_blocking(move || disk.write(NAME, &bytes?)).await;
+            let written = spawn_blocking(move || disk.write(NAME, &bytes?)).await;
             let error = written.map_err(io::Error::other).flatten().err().map(|error| error.to_string());
             if let Some(error) = error.as_ref().filter(|_| !failed) {
                 tracing::warn!(error, "cannot write the local overrides to the data directory; retrying");

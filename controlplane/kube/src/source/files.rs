@@ -10,6 +10,7 @@ use notify::event::{EventKind, ModifyKind, RenameMode};
 use notify::{RecommendedWatcher, RecursiveMode, Watcher};
 use parking_lot::Mutex;
 use portolan_core::tasks;
+use portolan_federation::simulation::{self, spawn_blocking};
 use portolan_topology::changes::Selection;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -164,8 +165,11 @@ fn publish_all(state: &mut Folder, senders: &Senders) {
     publish(&senders.status, state.status());
 }
 
-/// Watches the folder. Returns `None` on failure, which leaves only the periodic rescan.
+/// Watches the folder. Returns `None` on failure and in a simulation, which leaves only the periodic rescan.
 fn watch_folder(folder: &Path, events: &Inbox) -> Option<RecommendedWatcher> {
+    if simulation::is_enabled() {
+        return None;
+    }
     let (Inbox { events, files }, own) = (events.clone(), folder.to_owned());
     let handler = move |event: notify::Result<notify::Event>| {
         let name = event.as_ref().ok().and_then(|event| match &event.paths[..] {
@@ -207,7 +211,7 @@ struct Read {
 
 async fn look(mut read: Read, folder: PathBuf, files: Selection<String>) -> Read {
     // Reading and parsing block. A panic there is a bug, and is propagated.
-    let looked = tokio::task::spawn_blocking(move || {
+    let looked = spawn_blocking(move || {
         let rejected = match files.keys().and_then(|names| read.lister.reread(&folder, names)) {
             Some(files) => read.state.take_some(files),
             None => {

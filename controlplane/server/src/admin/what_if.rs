@@ -15,6 +15,7 @@ use portolan_core::catalog::what_if::{Context, Error, Question};
 use portolan_core::incidents;
 use portolan_core::policy::Refusal;
 use portolan_core::policy::refusal::Class;
+use portolan_federation::simulation::spawn_blocking;
 use portolan_topology::document::MAX_BYTES;
 use portolan_topology::topology::FullTopology;
 use serde::Deserialize;
@@ -67,7 +68,7 @@ async fn what_if(
     let cancel = CancellationToken::new();
     // The handler is dropped when its client disconnects.
     let _guard = cancel.clone().drop_guard();
-    let answer = tokio::task::spawn_blocking(move || {
+    let answer = spawn_blocking(move || {
         let _permit = permit;
         admin.predict(&options, &body, &cancel)
     });

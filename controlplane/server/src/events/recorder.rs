@@ -15,6 +15,7 @@ use portolan_federation::Federation;
 use portolan_federation::clock;
 use portolan_federation::disk::Disk;
 use portolan_federation::fleet::VERSION;
+use portolan_federation::simulation::spawn_blocking;
 use portolan_topology::topology::Topology;
 use portolan_xds::xds::nacks::Nacks;
 use tokio::sync::{Notify, watch};
@@ -226,7 +227,7 @@ async fn save(mut store: Store, history: watch::Sender<History>, stopped: &Cance
         if entries.is_empty() {
             continue;
         }
-        let append = tokio::task::spawn_blocking(move || (store.append(entries, policy), store));
+        let append = spawn_blocking(move || (store.append(entries, policy), store));
         let Ok((outcome, returned)) = append.await else { return };
         store = returned;
         if let Err(error) = &outcome

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use portolan_core::catalog::memory::{self, FORMAT, Record, Writer, logged};
 use portolan_federation::disk::Disk;
 use portolan_federation::exchange::Entries;
+use portolan_federation::simulation::spawn_blocking;
 use portolan_topology::changes::{Selection, differing};
 use portolan_xds::lrs::demand::{DemandKey, Rates};
 use serde::{Deserialize, Serialize};
@@ -110,7 +111,7 @@ impl Records {
             .then(|| if whole { ports.keys().map(state).collect() } else { changed.iter().map(state).collect() });
         let (disk, written, demand) = (self.disk.clone(), self.written.clone(), self.demand.take());
         self.next_write = now + WRITE_EVERY;
-        self.writing = Some(tokio::task::spawn_blocking(move || {
+        self.writing = Some(spawn_blocking(move || {
             let mut written = written.lock();
             ports.into_iter().for_each(|ports| written.write_ports(&*disk, whole, ports));
             demand.into_iter().for_each(|demand| written.write_demand(&*disk, demand));

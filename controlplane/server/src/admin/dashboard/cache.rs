@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use portolan_core::policy::Refusal;
 use portolan_core::policy::refusal::Class;
+use portolan_federation::simulation::spawn_blocking;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
@@ -38,7 +39,7 @@ impl<T: Send + Sync + 'static> Cache<T> {
         }
         let compute = self.compute.clone();
         // The task owns the lock, so a cancelled caller does not let a second computation start.
-        let task = tokio::task::spawn_blocking(move || {
+        let task = spawn_blocking(move || {
             let started = Instant::now();
             let (value, took) = (Arc::new(compute()), started.elapsed());
             *last = Some(Computed { value: value.clone(), started, took });
