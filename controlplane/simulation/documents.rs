@@ -59,11 +59,12 @@ pub fn manifests(world: &World, cluster: usize) -> String {
             json!({"addresses": [address], "zone": zone, "hostname": hostname, "conditions": conditions})
         }));
         let weight = world.weights.get(&(cluster, service.clone())).copied().unwrap_or(1);
-        items.extend(service_objects(name, namespace, weight, &endpoints));
+        let targets = Vec::from_iter((0..PORTS.len()).map(|port| world.target(cluster, service, port)));
+        items.extend(service_objects(name, namespace, weight, &targets, &endpoints));
         let Some(route) = world.route(cluster, service) else { continue };
         let stable = if route.primary { format!("{name}-primary") } else { name.to_owned() };
         if route.primary {
-            items.extend(service_objects(&stable, namespace, weight, &endpoints));
+            items.extend(service_objects(&stable, namespace, weight, &targets, &endpoints));
         }
         items.extend(PORTS.map(|(port_name, port)| {
             let backends = json!([
@@ -84,14 +85,23 @@ pub fn manifests(world: &World, cluster: usize) -> String {
     json!({"apiVersion": "v1", "kind": "List", "items": items}).to_string()
 }
 
-fn service_objects(name: &str, namespace: &str, weight: u32, endpoints: &[Value]) -> [Value; 2] {
-    let ports = |offset: u16| PORTS.map(|(name, number)| json!({"name": name, "port": number + offset}));
+fn service_objects(
+    name: &str,
+    namespace: &str,
+    weight: u32,
+    targets: &[Option<u16>],
+    endpoints: &[Value],
+) -> [Value; 2] {
+    let ports = PORTS.into_iter().zip(targets).filter_map(|((name, number), target)| {
+        Some([number, (*target)?].map(|port| json!({"name": name, "port": port})).into())
+    });
+    let (ports, targets): (Vec<_>, Vec<_>) = ports.unzip();
     let (labels, annotations) =
         (json!({"kubernetes.io/service-name": name}), json!({"portolan.dev/weight": weight.to_string()}));
     let metadata = json!({"name": name, "namespace": namespace, "labels": labels, "annotations": annotations});
     // Some Services have a first port that no pod has, as with a named `targetPort`.
     let unused = name.starts_with("feed").then(|| json!({"name": "unused", "port": 79}));
-    let declared = Vec::from_iter(unused.into_iter().chain(ports(0)));
+    let declared = Vec::from_iter(unused.into_iter().chain(ports));
     [
         json!({"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": {"ports": declared}}),
         json!({
@@ -99,7 +109,7 @@ fn service_objects(name: &str, namespace: &str, weight: u32, endpoints: &[Value]
             "kind": "EndpointSlice",
             "metadata": metadata,
             "addressType": "IPv4",
-            "ports": ports(9000),
+            "ports": targets,
             "endpoints": endpoints,
         }),
     ]

@@ -15,7 +15,7 @@ const UNTIL_HEALED: u64 = 86_400;
 
 /// Draws the events of one feature. To add a feature, add a function here.
 type Feature = fn(&mut Draw) -> Vec<Event>;
-const FEATURES: [Feature; 18] = [
+const FEATURES: [Feature; 19] = [
     Draw::deployment,
     Draw::pod_fault,
     Draw::export,
@@ -34,6 +34,7 @@ const FEATURES: [Feature; 18] = [
     Draw::replica_fault,
     Draw::source_fault,
     Draw::ramp,
+    Draw::port,
 ];
 
 struct Draw {
@@ -180,6 +181,13 @@ impl Draw {
             5 => Event::Weight { service, cluster, weight: self.one_of(&[1, 3, 9]) },
             _ => Event::Scale { service, cluster, pods: self.rng.random_range(0..=4) },
         }]
+    }
+
+    fn port(&mut self) -> Vec<Event> {
+        let (service, target) = (self.service(), self.one_of(&[None, None, Some(9081), Some(9181)]));
+        (0..self.rng.random_range(1..=2))
+            .map(|_| Event::Port { service: service.clone(), cluster: self.cluster(), target })
+            .collect()
     }
 
     fn pod_fault(&mut self) -> Vec<Event> {

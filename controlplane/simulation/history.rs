@@ -72,6 +72,12 @@ pub enum Event {
         cluster: usize,
         weight: u32,
     },
+    /// Sets the pods' port behind the last of a Service's [`PORTS`], or removes that from the Service.
+    Port {
+        service: String,
+        cluster: usize,
+        target: Option<u16>,
+    },
     /// Sets the state of the pods in a scope: of one service, or of all.
     Pods {
         service: Option<String>,
@@ -430,6 +436,10 @@ impl fmt::Display for Event {
             Self::Rollout { service, cluster } => write!(f, "c{cluster} replaces the pods of {service}"),
             Self::Surge { service, cluster, pods } => write!(f, "c{cluster} starts {pods} more of {service} per zone"),
             Self::Weight { service, cluster, weight } => write!(f, "c{cluster} gives {service} the weight {weight}"),
+            Self::Port { service, cluster, target: None } => write!(f, "c{cluster} removes a port of {service}"),
+            Self::Port { service, cluster, target: Some(target) } => {
+                write!(f, "c{cluster} leads a port of {service} to {target}")
+            }
             Self::Delete { service, cluster } => write!(f, "c{cluster} deletes {service}"),
             Self::Pods { service, scope, state } => write!(f, "pods of {} in {scope} turn {state:?}", all(service)),
             Self::Export { namespace, cluster, exported: true } => write!(f, "c{cluster} exports {namespace}"),

@@ -25,6 +25,7 @@ pub fn validate(history: &History) -> Result<(), String> {
             | Event::Rollout { cluster: at, .. }
             | Event::Surge { cluster: at, .. }
             | Event::Weight { cluster: at, .. }
+            | Event::Port { cluster: at, .. }
             | Event::Delete { cluster: at, .. }
             | Event::Export { cluster: at, .. }
             | Event::Restart { cluster: at, .. }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
-use crate::history::{Cluster, EnvoyState, Event, Locality, PodState, Route, SourceFault, ZONES};
+use crate::history::{Cluster, EnvoyState, Event, Locality, PORTS, PodState, Route, SourceFault, ZONES};
 use crate::system::envoy::{Forwarding, INBOUND_PORT};
 
 /// A replaced pod serves for this many more seconds, as with a `preStop` hook.
@@ -40,6 +40,8 @@ pub struct World {
     pub pods: BTreeMap<IpAddr, Pod>,
     pub envoys: BTreeMap<IpAddr, Envoy>,
     pub weights: BTreeMap<(usize, String), u32>,
+    /// See [`Event::Port`].
+    targets: BTreeMap<(usize, String), Option<u16>>,
     pub unexported: BTreeSet<(usize, String)>,
     pub routes: BTreeMap<String, Route>,
     /// The version of each cluster's topology.
@@ -106,6 +108,12 @@ impl World {
     /// Those of them that are not starting.
     pub fn started<'a>(&'a self, service: &'a str) -> impl Iterator<Item = &'a Pod> {
         self.listed(service).map(|(_, pod)| pod).filter(|pod| pod.state != PodState::Starting)
+    }
+
+    /// The pods' port behind a port of `service`, by index into [`PORTS`]. `None` if the Service lacks it.
+    pub fn target(&self, cluster: usize, service: &str, port: usize) -> Option<u16> {
+        let changed = self.targets.get(&(cluster, service.to_owned())).filter(|_| port + 1 == PORTS.len());
+        changed.copied().unwrap_or(Some(9000 + PORTS[port].1))
     }
 
     /// The route that clients of `service` in `cluster` follow. A route needs its parent Service.
@@ -194,6 +202,7 @@ impl World {
                 present => self.scale(&service, cluster, present + pods, PodState::Starting),
             },
             Event::Weight { service, cluster, weight } => _ = self.weights.insert((cluster, service), weight),
+            Event::Port { service, cluster, target } => _ = self.targets.insert((cluster, service), target),
             Event::Delete { service, cluster } => {
                 self.scale(&service, cluster, 0, PodState::Healthy);
                 self.services.remove(&(cluster, service));

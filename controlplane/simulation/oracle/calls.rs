@@ -93,7 +93,15 @@ impl Caller<'_> {
         let is_allowed = if is_routed { self.rules.allows_backend(to) } else { self.rules.allows(to) };
         // A service that is not exported stays in its cluster, and is not offered to others.
         let is_offered = to.cluster == own.cluster || (self.is_exported(to.cluster) && self.is_exported(own.cluster));
-        is_allowed && is_offered && self.is_sound(to) && self.world.carries(own.cluster, to.cluster)
+        is_allowed
+            && is_offered
+            && self.has_port(to.cluster)
+            && self.is_sound(to)
+            && self.world.carries(own.cluster, to.cluster)
+    }
+
+    fn has_port(&self, cluster: usize) -> bool {
+        self.world.target(cluster, &self.client.call.service, self.client.call.port).is_some()
     }
 
     fn is_sound(&self, to: Locality) -> bool {
@@ -182,6 +190,7 @@ impl Caller<'_> {
         let call = &self.client.call;
         let named = self.world.listed(&call.service).find(|(_, pod)| pod.locality.cluster == call.cluster);
         let works = named.is_some_and(|(_, pod)| pod.state == PodState::Healthy && self.rules.allows(pod.locality));
+        let works = works && self.has_port(call.cluster);
         let strays =
             self.destinations().flat_map(|group| &group.healthy).any(|it| named.is_none_or(|pod| it.ip() != *pod.0));
         let is_wrong = strays || (works && self.success() < 1.0 - TOLERANCE);
@@ -260,7 +269,7 @@ impl Caller<'_> {
             && self.world.envoys_of(cluster).all(|(_, envoy)| envoy.state != EnvoyState::Running)
     }
 
-    /// Every endpoint that is served as healthy must be listed, ready and exported. One of a cluster on another network is an
+    /// Every endpoint that is served as healthy must be listed with that port, ready and exported. One of a cluster on another network is an
     /// Envoy of the client's cluster, and stands for such a pod.
     pub fn check_endpoints(&self, report: &mut Report) {
         let groups = self.backends.iter().flat_map(|backend| &backend.groups);
@@ -279,7 +288,11 @@ impl Caller<'_> {
                         (is_own || report.excuse(Excuse::LostGatewayState, self.assumes_gateway(of)))
                             && self.own_pods().any(|(_, pod)| is_ready(pod))
                     }
-                    None => is_ready(&self.world.pods[&address.ip()]),
+                    None => {
+                        let pod = &self.world.pods[&address.ip()];
+                        let target = self.world.target(pod.locality.cluster, &pod.service, self.client.call.port);
+                        is_ready(pod) && target == Some(address.port())
+                    }
                 };
                 if !is_current {
                     let detail = format!("it is served {address} in {} as healthy", group.locality);
@@ -306,6 +319,7 @@ impl Caller<'_> {
             .any(|(address, pod)| pod.locality == own && pod.state == PodState::Starting && counts_as_failed(address));
         let belongs = call.name != Name::Pod
             && has_pods(&call.service)
+            && self.has_port(own.cluster)
             && route.is_none_or(|it| {
                 self.rules.allows_backend(own) && (it.canary_percent == 0 || has_pods(&canary_of(&call.service)))
             })

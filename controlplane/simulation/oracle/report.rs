@@ -54,6 +54,9 @@ impl fmt::Display for Violation {
     }
 }
 
+/// The seconds until the oracle has what a replica shows now.
+const READING: u64 = 2;
+
 /// When a finding becomes a violation.
 #[derive(Clone, Copy)]
 pub enum Limit {
@@ -61,7 +64,7 @@ pub enum Limit {
     Lasting(u64),
     /// The same, but each event restarts the count.
     AfterLastEvent(u64),
-    /// From this second on, however briefly it is found.
+    /// From this second on. It must outlast one reading of the replicas, which may show a new cause.
     From(u64),
 }
 
@@ -106,7 +109,10 @@ impl Report {
             let deadline = match limit {
                 Limit::Lasting(seconds) => since + seconds,
                 Limit::AfterLastEvent(seconds) => since.max(last_event) + seconds,
-                Limit::From(second) => second,
+                Limit::From(second) => {
+                    self.needs_reading |= now + READING >= second;
+                    second.max(since + READING)
+                }
             };
             if now >= deadline {
                 let detail = format!("{}, since {since} s: {detail}", key.1);

@@ -1,7 +1,8 @@
 //! Detects a sharp rise in the fraction of failed calls to a name, compared with that name's own past. Pure.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 
+use portolan_topology::names::ServiceId;
 use portolan_xds::lrs::feed::Outcomes;
 use portolan_xds::resources::name::ResourceName;
 
@@ -44,6 +45,12 @@ impl Errors {
             let history = self.0.entry(name).or_default();
             history.current = Calls::sum([history.current, calls]);
         }
+    }
+
+    /// The services to which a recent call has succeeded.
+    pub(crate) fn working(&self) -> HashSet<ServiceId> {
+        let works = self.0.iter().filter(|(_, history)| history.recent.iter().any(|calls| calls.succeeded > 0.0));
+        works.map(|(name, _)| name.service.clone()).collect()
     }
 
     /// Ends the current second, and returns the rises.

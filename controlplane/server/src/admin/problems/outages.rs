@@ -1,11 +1,13 @@
 //! Finds names whose calls have no endpoint or suddenly fail. Each replica evaluates its own clients and shares the
 //! result, so that any replica reports the outages of the whole cluster.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use portolan_core::catalog::LiveCatalog;
 use portolan_core::catalog::model::Inputs;
 use portolan_core::catalog::served::NameScope;
@@ -21,18 +23,21 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{ERRORS_RISING, Kind, NO_ENDPOINTS};
 use crate::admin::model::Problem;
-use crate::feedback::errors::Rise;
+use crate::feedback::errors::{Errors, Rise};
 use crate::feedback::held::{Failing, Name, Stranded};
 use crate::feedback::{Feedback, Refused};
 
 /// A lack of endpoints is an outage once this many checks in a row, a second apart, have found it. Objects that arrive
 /// out of order cause shorter ones.
 const CHECKS: u32 = 4;
+/// The same for a name without an answer, which may have to come from another cluster that has just restarted.
+const UNANSWERED_CHECKS: u32 = 20;
 /// The most outages of one kind that are listed.
 const MAX_LISTED: usize = 100;
 
-/// Replicas share only messages, so this text also marks their cause.
+/// Replicas share only messages, so these texts also mark their cause.
 const ABSENT: &str = "does not exist";
+const UNANSWERED: &str = "is not served until other clusters send their endpoints or policy";
 
 /// Each kind of outage, the exchange topic in which replicas share it, and its fix.
 const OUTAGES: [(Kind, &str, &str); 2] = [
@@ -79,7 +84,7 @@ impl Outages {
                 let rises: Found = errors.lock().step().into_iter().map(errors_rising).collect();
                 let has_pods = |name: &Name| catalog.with_inputs(|inputs| has_pods(inputs, name));
                 let (refused, failing) = (refused.borrow().clone(), failing.borrow().clone());
-                let (names, lacking) = without_endpoints(cache.unserved(), &refused, &failing, has_pods);
+                let (names, lacking) = without_endpoints(unserved(&cache, &errors), &refused, &failing, has_pods);
                 stranded.send_replace(names);
                 let mut all = [streaks.lasting(lacking), rises.into_iter().take(MAX_LISTED).collect()];
                 let shared = exchange.shared().borrow().clone();
@@ -108,6 +113,13 @@ impl Outages {
     }
 }
 
+/// A client that has reconnected needs no answer while the endpoints that it has work.
+fn unserved(cache: &ResourceCache, errors: &Mutex<Errors>) -> Vec<Unserved> {
+    let (mut all, working) = (cache.unserved(), LazyCell::new(|| errors.lock().working()));
+    all.retain(|it| it.cause != Cause::Unanswered || !working.contains(&it.name.service));
+    all
+}
+
 /// The names whose calls find no endpoint, and the outages among them.
 fn without_endpoints(
     unserved: Vec<Unserved>,
@@ -127,7 +139,7 @@ fn without_endpoints(
         let name = match &it.cause {
             Cause::Idle => Some(name_of(&it.name)),
             Cause::IdleBackend(backend) => Some(name_of(backend)),
-            Cause::Absent | Cause::InvalidBackend => None,
+            Cause::Absent | Cause::Unanswered | Cause::InvalidBackend => None,
         };
         let pods = name.clone().map(|name| (has_pods(&name), name));
         let is_unused = |(has_pods, name): &(bool, Name)| !has_pods && !it.is_dialed && !failing.contains_key(name);
@@ -161,7 +173,8 @@ impl Streaks {
     fn lasting(&mut self, found: Found) -> Found {
         let longer = |key: &String| (key.clone(), self.0.get(key).map_or(1, |checks| checks.saturating_add(1)));
         self.0 = found.keys().map(longer).collect();
-        most_severe(found.into_iter().filter(|(key, _)| self.0[key] >= CHECKS)).collect()
+        let needed = |message: &str| if message.contains(UNANSWERED) { UNANSWERED_CHECKS } else { CHECKS };
+        most_severe(found.into_iter().filter(|(key, message)| self.0[key] >= needed(message))).collect()
     }
 }
 
@@ -173,7 +186,7 @@ pub(in crate::admin) fn is_absent(message: &str) -> bool {
 /// As many of `found` as are listed.
 fn most_severe(found: impl IntoIterator<Item = (String, String)>) -> impl Iterator<Item = (String, String)> {
     let mut found = Vec::from_iter(found);
-    found.sort_by_cached_key(|(_, message)| is_absent(message));
+    found.sort_by_cached_key(|(_, message)| (is_absent(message), message.contains(UNANSWERED)));
     found.into_iter().take(MAX_LISTED)
 }
 
@@ -184,6 +197,7 @@ fn no_endpoints(Unserved { name, cluster, cause, .. }: Unserved) -> (String, Str
     };
     let why = match cause {
         Cause::Absent => ABSENT.to_owned(),
+        Cause::Unanswered => UNANSWERED.to_owned(),
         Cause::Idle => "has no usable endpoint".to_owned(),
         Cause::IdleBackend(backend) => format!("is routed to {backend}, which has no usable endpoint"),
         Cause::InvalidBackend => "is routed to a missing or invalid backend".to_owned(),

@@ -31,6 +31,8 @@ pub struct Unserved {
 pub enum Cause {
     /// The service or its port does not exist.
     Absent,
+    /// The answer for the service or a backend waits for other clusters, or for policy.
+    Unanswered,
     /// The service has no usable endpoint.
     Idle,
     /// A route gives weight to this backend, which has no usable endpoint.
@@ -83,12 +85,12 @@ impl ResourceCache {
                 // A Pod's name has no routes. While other Pods are ready, its restart is no outage of the service.
                 let own = of_service(served).filter(|_| one.is_none_or(|one| of_service(&one).is_some()));
                 // The plan for a Pod in a named cluster does not show whether other clusters have ready ones.
-                let own = own.filter(|cause| leg.pod_cluster.is_none() || *cause == Cause::Absent);
+                let own = own.filter(|cause| leg.pod_cluster.is_none() || *cause != Cause::Idle);
                 let causes = match key.kind {
                     _ if !resource.watchers.any(|it| it.is_client()) => continue,
                     Kind::Rds if !resource.names_a_pod() => of_routes(query, &source.latest, key.static_clusters),
                     Kind::Rds => Vec::from_iter(own),
-                    Kind::Lds => Vec::from_iter(own.filter(|cause| *cause == Cause::Absent)),
+                    Kind::Lds => Vec::from_iter(own.filter(|cause| *cause != Cause::Idle)),
                     Kind::Eds if resource.watchers.any(|it| it.calls(&backend)) => Vec::from_iter(own),
                     Kind::Eds | Kind::Cds | Kind::Sds => continue,
                 };
@@ -105,7 +107,7 @@ impl ResourceCache {
 
 fn of_service(served: &Served) -> Option<Cause> {
     match served {
-        Served::NotYet => None,
+        Served::NotYet => Some(Cause::Unanswered),
         Served::Absent => Some(Cause::Absent),
         Served::Present(service) => (!service.is_usable()).then_some(Cause::Idle),
     }
@@ -136,6 +138,7 @@ fn of_routes(query: &Query, Latest { served, routes, resolved, .. }: &Latest, st
 fn of_part(part: &Part) -> Option<Cause> {
     match (&part.leg, of_service(&part.served)?) {
         (Some(leg), Cause::Idle) => Some(Cause::IdleBackend(name_of(&backend_of(&leg.query)))),
+        (_, Cause::Unanswered) => Some(Cause::Unanswered),
         _ => Some(Cause::InvalidBackend),
     }
 }

@@ -58,13 +58,13 @@ spec:
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_name_is_unserved_while_it_has_a_subscriber_and_is_known_to_have_no_endpoint() {
+async fn a_name_is_unserved_while_it_has_a_subscriber_and_no_endpoint() {
     for kind in [Kind::Eds, Kind::Rds] {
         let plane = Plane::start();
         let mut ads = plane.open().await;
         ads.subscribe(kind, &[SHOP]).await;
         ads.silent().await;
-        assert_eq!(unserved(&plane), [], "not known yet");
+        until_unserved(&plane, SHOP, Cause::Unanswered).await;
         plane.catalog.publish("checkout.shop", &served(&[]));
         until_unserved(&plane, SHOP, Cause::Idle).await;
         plane.catalog.publish("checkout.shop", &served(&["10.0.0.1:80"]));
