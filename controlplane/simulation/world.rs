@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
-use crate::history::{Cluster, EnvoyState, Event, Locality, PORTS, PodState, Route, SourceFault, ZONES};
+use crate::history::{Cluster, EnvoyState, Event, Locality, PORTS, PodState, Route, SourceFault, Stop, ZONES};
 use crate::system::envoy::{Forwarding, INBOUND_PORT};
 
 /// A replaced pod serves for this many more seconds, as with a `preStop` hook.
@@ -243,6 +243,10 @@ impl World {
             }
             Event::FillDisk { cluster, replica } => {
                 self.full_disks.insert((cluster, replica.min(self.clusters[cluster].replicas - 1)));
+            }
+            // A new volume has room.
+            Event::Restart { cluster, replica, how: Stop::Wiped, .. } => {
+                self.full_disks.remove(&(cluster, replica.min(self.clusters[cluster].replicas - 1)));
             }
             Event::Source { cluster, fault } => _ = self.sources.insert(cluster, fault),
             Event::SlowLink { between, milliseconds } => _ = self.slow_links.insert(between, milliseconds),

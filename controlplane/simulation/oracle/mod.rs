@@ -88,6 +88,8 @@ impl Oracle {
                 }
                 None => {
                     (past.situation, past.was_home) = Default::default();
+                    // A faulty client may still take updates.
+                    past.standbys.retain(|_| serving.is_none());
                     calls::check_standbys(&world, client, &past.standbys, &mut self.report);
                 }
             }
