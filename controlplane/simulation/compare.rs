@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use serde_json::Value;
 
-use crate::history::{Drain, Event, Locality, PORTS, PodState, Scope, Stop};
+use crate::history::{Drain, Event, Locality, Name, PORTS, PodState, Scope, Stop};
 use crate::oracle::rules::{Rules, list};
 use crate::oracle::{Excuse, Invariant, REACTION, Violation};
 use crate::run::Run;
@@ -15,6 +15,8 @@ use crate::system::replica::Shown;
 
 /// The longest hold-down and ramp, and the longest recovery of a path.
 const SETTLING_SECONDS: u64 = 900;
+/// The longest hold-down, and its ramp.
+const FAILBACK_SECONDS: u64 = 360;
 /// How long a client's share may lag behind a ramp.
 const RAMP_LAG: u64 = 8;
 
@@ -123,8 +125,14 @@ impl Run {
 
     /// Why the plan of `client` may still change.
     fn movement(&mut self, client: &Client) -> Result<Option<String>, Violation> {
-        let explained = self.explain(client)?.unwrap_or_default().to_string();
+        let explained = if client.call.name.is_federated() { self.explain(client)? } else { None };
+        let explained = explained.unwrap_or_default().to_string();
         let Some(shown) = self.shown(client) else { return Ok(Some("it is not served".to_owned())) };
+        // `explain` does not describe a `cluster.local` name.
+        let is_away = configured(&client.backends.borrow()).into_keys().any(|to| to != client.locality);
+        if client.call.name == Name::ClusterLocal && is_away && self.now() < self.oracle.last_event + FAILBACK_SECONDS {
+            return Ok(Some("its zone may be held down".to_owned()));
+        }
         // Endpoints that another cluster has removed in bulk count as not ready for a minute.
         let note = ["\"ramping\"", "\"heldDown\"", "\"nothingReady\""].into_iter().find(|it| explained.contains(it));
         let will_change = |it: &&Value| match it["status"]["phase"].as_str() {

@@ -47,7 +47,7 @@ pub struct Oracle {
     pub report: Report,
     /// `None` once the manual allows that writes are lost.
     pub ledger: Option<Ledger>,
-    last_event: u64,
+    pub last_event: u64,
     last_disturbance: u64,
     /// By host.
     clients: BTreeMap<String, Past>,

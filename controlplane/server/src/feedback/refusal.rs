@@ -12,6 +12,8 @@ use portolan_topology::names::Locality;
 const REPORT_DELAY: Duration = Duration::from_secs(2);
 /// How often each destination is probed while none answers.
 const RETRY: Duration = Duration::from_secs(10);
+/// For this long after an outage, a pause in the calls starts probes. The estimator does not yet know that the port is busy.
+const RELAPSE: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
 pub(super) struct Refusal {
@@ -20,15 +22,16 @@ pub(super) struct Refusal {
     last_success: Option<Duration>,
     /// Whether every destination has failed a probe since then.
     pub(super) is_total: bool,
-    /// Whether calls succeeded even so: something blocks the control plane alone.
-    probes_blocked: bool,
+    last_total: Option<Duration>,
+    /// When calls succeeded even so. Unless a later probe is answered, something blocks the control plane alone.
+    contradicted: Option<Duration>,
 }
 
 impl Refusal {
     pub(super) fn call_succeeded(&mut self, now: Duration) {
         self.last_success = Some(now);
         if self.since.take_if(|since| now > *since + REPORT_DELAY).is_some() {
-            self.probes_blocked = std::mem::take(&mut self.is_total);
+            self.contradicted = std::mem::take(&mut self.is_total).then_some(now);
         }
     }
 
@@ -40,8 +43,8 @@ impl Refusal {
 
     pub(super) fn probed(&mut self, probe: Probe, refused: bool) {
         if probe.answered && self.since.is_none_or(|since| probe.started >= since) {
-            *self = Self { last_success: self.last_success, ..Self::default() };
-        } else if self.has_failed(probe, refused) && !self.probes_blocked {
+            *self = Self { last_success: self.last_success, last_total: self.last_total, ..Self::default() };
+        } else if self.has_failed(probe, refused) && self.contradicted.is_none() {
             self.since.get_or_insert(probe.started);
         }
     }
@@ -50,16 +53,23 @@ impl Refusal {
     /// probed one at a time, because the first answer ends the search.
     pub(super) fn step<'a>(
         &mut self,
-        destinations: impl Iterator<Item = (&'a Locality, Option<Probe>, bool)>,
+        mut destinations: impl Iterator<Item = (&'a Locality, Option<Probe>, bool)>,
         now: Duration,
     ) -> Option<Locality> {
         self.is_total = false;
-        let since = self.since.filter(|_| self.last_success.is_none_or(|at| now > at + REPORT_DELAY))?;
+        let is_quiet = self.last_success.is_none_or(|at| now > at + REPORT_DELAY);
+        let may_relapse = is_quiet && self.since.is_none() && self.last_total.is_some_and(|at| now < at + RELAPSE);
+        if let Some(at) = self.contradicted.or(self.last_success.filter(|_| may_relapse)) {
+            let unprobed = destinations.find(|(_, probe, _)| probe.is_none_or(|it| it.started < at));
+            return unprobed.map(|(to, ..)| to.clone());
+        }
+        let since = self.since.filter(|_| is_quiet)?;
         let destinations = Vec::from_iter(destinations);
         let has_failed = |(_, probe, refused): &(_, Option<Probe>, bool)| {
             probe.is_some_and(|probe| probe.started >= since && self.has_failed(probe, *refused))
         };
         self.is_total = !destinations.is_empty() && destinations.iter().all(has_failed);
+        self.last_total = self.is_total.then_some(now).or(self.last_total);
         let (next, probe, _) = destinations.into_iter().min_by_key(|(_, probe, _)| probe.map(|probe| probe.started))?;
         probe.is_none_or(|probe| probe.started < since || now >= probe.started + RETRY).then(|| next.clone())
     }
@@ -128,6 +138,14 @@ mod tests {
         assert!(port.run(5, false, false).1);
         assert!(!port.run(1, false, true).1);
         port.refusal.probed(Probe::new(Duration::from_secs(16), false, true), false);
-        assert_eq!(port.run(60, false, false), (0, false));
+        assert_eq!(port.run(60, false, false), (1, false));
+    }
+
+    #[test]
+    fn a_recovery_between_two_probes_does_not_hide_the_next_outage() {
+        let mut port = Port::new(true);
+        assert!(port.run(5, false, false).1);
+        assert!(!port.run(4, true, true).1);
+        assert!(port.run(10, false, false).1);
     }
 }
