@@ -15,6 +15,8 @@ use crate::system::{System, transcript};
 
 /// The longest that the manual lets a write take, and a margin.
 const REQUEST_SECONDS: u64 = 70;
+/// How long after the last fault writes must succeed again.
+const WRITABLE_SECONDS: u64 = 20;
 
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Outcome {
@@ -36,12 +38,22 @@ pub struct Run {
     lost_disks: BTreeSet<usize>,
     /// Until when a voter with a rolled-back disk may be asking the others for their logs.
     rolled_back_until: u64,
+    /// The last second with a fault, or with a recovery.
+    last_fault: u64,
 }
 
 /// For [`crate::process`], which makes the run exact.
 pub fn run(history: &History) -> Outcome {
     let (system, oracle) = (System::start(history), Oracle::new());
-    let mut run = Run { system, oracle, writes: 0, backup: None, lost_disks: BTreeSet::new(), rolled_back_until: 0 };
+    let mut run = Run {
+        system,
+        oracle,
+        writes: 0,
+        backup: None,
+        lost_disks: BTreeSet::new(),
+        rolled_back_until: 0,
+        last_fault: 0,
+    };
     let steps = || {
         history.steps.iter().try_for_each(|step| {
             run.pass(step.wait)?;
@@ -75,6 +87,9 @@ impl Run {
             self.system.second().map_err(|error| self.violation(Invariant::Runs, error))?;
             if self.now() < self.rolled_back_until && self.is_a_voter_unreachable() {
                 self.oracle.ledger = None;
+            }
+            if self.system.has_faults() || self.oracle.ledger.is_none() || !self.lost_disks.is_empty() {
+                self.last_fault = self.now();
             }
             self.oracle.check(&self.system)?;
         }
@@ -183,12 +198,18 @@ impl Run {
         self.system.snapshot_disks();
         let (tag, (namespace, name)) = (self.tag(), documents::policy_name(target));
         let (key, version) = ((namespace.to_owned(), name.clone()), policy.map(|_| format!("{tag}ms")));
-        let before = self.oracle.ledger.clone();
+        let (before, began) = (self.oracle.ledger.clone(), self.now());
         self.oracle.ledger.iter_mut().for_each(|ledger| ledger.record(key.clone(), version.clone(), false));
         let response = match policy {
             Some(policy) => self.request(at, "POST policies", &documents::policy(target, policy, tag).to_string())?,
             None => self.request(at, &format!("DELETE policies/TrafficPolicy/{namespace}/{name}"), "")?,
         };
+        if policy.is_some() && began >= self.last_fault + WRITABLE_SECONDS {
+            self.oracle.report.exercise(Invariant::Writable, self.last_fault > REACTION);
+            if response.as_ref().is_none_or(|(status, _)| *status != 200) {
+                return Err(self.violation(Invariant::Writable, format!("without a fault, a write gets {response:?}")));
+            }
+        }
         let Some(((status, body), (mut before, ledger))) = response.zip(before.zip(self.oracle.ledger.as_mut())) else {
             return Ok(());
         };

@@ -20,6 +20,7 @@ pub enum Invariant {
     Current,
     Policy,
     PolicySpreads,
+    Writable,
     Outages,
     Home,
     Settles,

@@ -110,6 +110,12 @@ impl Store for SimDisk {
         Ok(())
     }
 
+    fn reopen(&self) -> io::Result<()> {
+        let mut contents = self.writable()?;
+        contents.pairs = contents.flushed.clone();
+        Ok(())
+    }
+
     fn watermark(&self) -> Option<Vec<u8>> {
         self.contents.lock().watermark.clone()
     }
