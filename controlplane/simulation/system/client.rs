@@ -53,6 +53,7 @@ impl Client {
 
     async fn stay_connected(&self) {
         let (mut resources, dialed) = (Resources::default(), self.call.dialed());
+        let mut versions = xds::Versions::default();
         let namespace = [("namespace", split(&self.call.service).1)];
         let node = node(self.host.clone(), "gRPC Go", self.locality, namespace);
         loop {
@@ -62,7 +63,7 @@ impl Client {
             {
                 self.replica.set(Some(replica));
                 let misbehavior = || *self.misbehavior.borrow();
-                let subscribe = xds::subscribe(channel.clone(), node.clone(), misbehavior, |response| {
+                let subscribe = xds::subscribe(channel.clone(), node.clone(), &mut versions, misbehavior, |response| {
                     response.into_iter().for_each(|response| resources.accept(response));
                     let names = resources.subscriptions(&dialed);
                     if let Some(backends) = resources.backends() {

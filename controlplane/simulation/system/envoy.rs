@@ -66,7 +66,7 @@ impl Envoy {
 
     /// Runs until its host crashes. Its resources outlive each connection.
     pub async fn run(self: Rc<Self>) -> turmoil::Result {
-        let mut resources = Resources::default();
+        let (mut resources, mut versions) = (Resources::default(), xds::Versions::default());
         loop {
             let replica = self.net.backends.lock().next(self.net.cluster);
             if let Some(replica) = replica
@@ -75,6 +75,7 @@ impl Envoy {
                 let subscribe = xds::subscribe(
                     channel.clone(),
                     self.node(),
+                    &mut versions,
                     || None,
                     |response| {
                         response.into_iter().for_each(|response| resources.accept(response));

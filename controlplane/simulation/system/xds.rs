@@ -28,6 +28,8 @@ use crate::history::Misbehavior;
 
 /// The names to subscribe to, by index into [`TYPES`].
 pub type Names = [BTreeSet<String>; 4];
+/// The accepted version of each type. A new stream starts with them, which tells the server that the client has resources.
+pub type Versions = [String; 4];
 /// Subscribes to all resources of a type. It is sent as an empty list, as Envoy does.
 pub const WILDCARD: &str = "*";
 
@@ -53,6 +55,7 @@ pub async fn connect(net: &ClusterNet, replica: usize, tls: Option<Arc<ClientCon
 pub async fn subscribe(
     channel: Channel,
     node: Node,
+    versions: &mut Versions,
     misbehavior: impl Fn() -> Option<Misbehavior>,
     mut accept: impl FnMut(Option<&DiscoveryResponse>) -> Names,
 ) -> turmoil::Result {
@@ -70,12 +73,12 @@ pub async fn subscribe(
             return drop(sender.send(DiscoveryRequest { error_detail, ..request.clone() }));
         }
         let names = accept(response.as_ref());
-        for ((request, names), sent) in requests.iter_mut().zip(names).zip(&mut sent) {
+        for (((request, names), sent), version) in requests.iter_mut().zip(names).zip(&mut sent).zip(&mut *versions) {
             let answered = response.as_ref().filter(|it| it.type_url == request.type_url);
             if let Some(response) = answered {
-                (request.version_info, request.response_nonce) =
-                    (response.version_info.clone(), response.nonce.clone());
+                (*version, request.response_nonce) = (response.version_info.clone(), response.nonce.clone());
             }
+            request.version_info.clone_from(version);
             if *sent != names || answered.is_some() {
                 request.resource_names = names.iter().filter(|name| *name != WILDCARD).cloned().collect();
                 *sent = names;

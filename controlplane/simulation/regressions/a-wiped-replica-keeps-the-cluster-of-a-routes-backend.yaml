@@ -1,4 +1,3 @@
-# CallsSucceed: after the only voter has lost its disk, a reconnected client loses the Cluster of its route's backend.
 seed: 20150
 clusters:
   - {"region":0,"replicas":1,"voter":true,"network":0}
