@@ -1,0 +1,41 @@
+# Current: a new control plane serves other shares than the one that it replaced. The cause is unknown.
+seed: 30038
+clusters:
+  - {"region":0,"replicas":1,"voter":true,"network":0}
+  - {"region":1,"replicas":3,"voter":true,"network":1}
+  - {"region":0,"replicas":1,"voter":true,"network":0}
+  - {"region":1,"replicas":1,"voter":false,"network":1}
+steps:
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":0,"pods":3}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":1,"pods":2}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":2,"pods":1}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":3,"pods":2}}}
+  - {"wait":0,"event":{"Scale":{"service":"feed.shop","cluster":0,"pods":3}}}
+  - {"wait":0,"event":{"Scale":{"service":"feed.shop","cluster":1,"pods":3}}}
+  - {"wait":0,"event":{"Scale":{"service":"feed.shop","cluster":2,"pods":2}}}
+  - {"wait":0,"event":{"Scale":{"service":"feed.shop","cluster":3,"pods":3}}}
+  - {"wait":0,"event":{"Call":{"client":0,"call":{"cluster":0,"zone":0,"service":"feed.shop","name":"Short","port":0},"rate":50}}}
+  - {"wait":0,"event":{"Call":{"client":1,"call":{"cluster":2,"zone":1,"service":"cart.shop","name":"Pod","port":0},"rate":100}}}
+  - {"wait":0,"event":{"Call":{"client":2,"call":{"cluster":0,"zone":0,"service":"cart.shop","name":"ClusterLocal","port":1},"rate":50}}}
+  - {"wait":0,"event":{"Call":{"client":3,"call":{"cluster":0,"zone":0,"service":"feed.shop","name":"Clusterset","port":0},"rate":100}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Policy":{"at":0,"target":{"Namespace":"shop"},"policy":{"quick_failback":true}}}}
+  - {"wait":2,"event":"Heal"}
+  - {"wait":12,"event":{"Rehearse":{"scope":{"Cluster":2},"lose":false}}}
+  - {"wait":10,"event":"Heal"}
+  - {"wait":0,"event":"Heal"}
+  - {"wait":0,"event":{"Rehearse":{"scope":{"Region":0},"lose":false}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":12,"event":"Heal"}
+  - {"wait":1,"event":{"Rehearse":{"scope":{"Cluster":2},"lose":true}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Export":{"namespace":"shop","cluster":2,"exported":true}}}
+  - {"wait":12,"event":"Heal"}
+  - {"wait":1,"event":{"Rehearse":{"scope":{"Region":0},"lose":true}}}
+  - {"wait":1,"event":{"Envoys":{"scope":{"Region":1},"state":"Stopped"}}}
+  - {"wait":0,"event":{"Export":{"namespace":"shop","cluster":0,"exported":false}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":"Heal"}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Renew":{"cluster":0}}}

@@ -1,0 +1,56 @@
+# Outages: one control plane does not name another cluster's outage. The cause is unknown.
+seed: 30141
+clusters:
+  - {"region":0,"replicas":1,"voter":true,"network":0}
+  - {"region":1,"replicas":1,"voter":false,"network":1}
+  - {"region":0,"replicas":2,"voter":false,"network":0}
+steps:
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":0,"pods":2}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":1,"pods":2}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":2,"pods":1}}}
+  - {"wait":0,"event":{"Scale":{"service":"feed.shop","cluster":0,"pods":3}}}
+  - {"wait":0,"event":{"Scale":{"service":"feed.shop","cluster":1,"pods":2}}}
+  - {"wait":0,"event":{"Scale":{"service":"pay.bank","cluster":0,"pods":3}}}
+  - {"wait":0,"event":{"Scale":{"service":"pay.bank","cluster":1,"pods":2}}}
+  - {"wait":0,"event":{"Call":{"client":0,"call":{"cluster":1,"zone":0,"service":"pay.bank","name":"Namespaced","port":1},"rate":50}}}
+  - {"wait":0,"event":{"Call":{"client":1,"call":{"cluster":1,"zone":0,"service":"cart.shop","name":"Namespaced","port":0},"rate":100}}}
+  - {"wait":0,"event":{"Call":{"client":2,"call":{"cluster":2,"zone":0,"service":"pay.bank","name":"Short","port":0},"rate":50}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Policy":{"at":0,"target":{"Namespace":"shop"},"policy":{"quick_failback":true}}}}
+  - {"wait":0,"event":{"Policy":{"at":0,"target":{"Namespace":"bank"},"policy":{"quick_failback":true}}}}
+  - {"wait":0,"event":{"Scale":{"service":"pay-canary.bank","cluster":1,"pods":1}}}
+  - {"wait":0,"event":{"Scale":{"service":"pay-canary.bank","cluster":2,"pods":0}}}
+  - {"wait":0,"event":{"Route":{"service":"pay.bank","route":{"canary_percent":0,"primary":false}}}}
+  - {"wait":1,"event":{"Envoys":{"scope":{"Zone":[0,0]},"state":"Silent"}}}
+  - {"wait":10,"event":"Heal"}
+  - {"wait":5,"event":{"Scale":{"service":"cart-canary.shop","cluster":0,"pods":1}}}
+  - {"wait":12,"event":{"Scale":{"service":"cart-canary.shop","cluster":1,"pods":1}}}
+  - {"wait":12,"event":{"Scale":{"service":"cart-canary.shop","cluster":2,"pods":1}}}
+  - {"wait":5,"event":{"Route":{"service":"cart.shop","route":null}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":12,"event":"Heal"}
+  - {"wait":2,"event":{"Ramp":{"scope":{"Cluster":0},"seconds":120,"restart":[2,"Kill"]}}}
+  - {"wait":10,"event":"Heal"}
+  - {"wait":0,"event":{"Topology":{"cluster":1,"version":1}}}
+  - {"wait":0,"event":{"Topology":{"cluster":2,"version":1}}}
+  - {"wait":12,"event":{"Topology":{"cluster":0,"version":1}}}
+  - {"wait":5,"event":{"Misbehave":{"client":1,"how":"Rejects"}}}
+  - {"wait":10,"event":"Heal"}
+  - {"wait":0,"event":{"Misbehave":{"client":1,"how":"Stalls"}}}
+  - {"wait":2,"event":{"Drain":{"at":1,"drain":{"scope":{"Zone":[0,0]},"service":"cart.shop","percent":100,"local":false,"seconds":null}}}}
+  - {"wait":0,"event":{"Pods":{"service":null,"scope":{"Region":0},"state":"Refusing"}}}
+  - {"wait":12,"event":{"Misbehave":{"client":0,"how":"Stalls"}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Envoys":{"scope":{"Cluster":1},"state":"Silent"}}}
+  - {"wait":5,"event":{"Drain":{"at":0,"drain":{"scope":{"Region":1},"service":null,"percent":100,"local":false,"seconds":null,"over":60}}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":2,"event":{"Pods":{"service":null,"scope":{"Zone":[1,1]},"state":"Healthy"}}}
+  - {"wait":0,"event":{"Pods":{"service":null,"scope":{"Region":1},"state":"Failing"}}}
+  - {"wait":1,"event":{"Envoys":{"scope":{"Zone":[0,1]},"state":"Running"}}}
+  - {"wait":1,"event":{"Scale":{"service":"cart-canary.shop","cluster":0,"pods":1}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart-canary.shop","cluster":2,"pods":1}}}
+  - {"wait":5,"event":{"Route":{"service":"cart.shop","route":{"canary_percent":20,"primary":false}}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":"Heal"}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Renew":{"cluster":1}}}
