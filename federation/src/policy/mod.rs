@@ -23,6 +23,7 @@ mod record;
 mod recovery;
 mod rights;
 mod rollback;
+mod runtime;
 mod seat;
 mod server;
 mod state;

@@ -15,6 +15,7 @@ openraft::declare_raft_types!(
         NodeId = u64,
         Node = Member,
         SnapshotData = Cursor<Vec<u8>>,
+        AsyncRuntime = super::runtime::Runtime,
 );
 
 /// A Raft member. Its id is random and created with its data directory, so a member is tied to its disk.
