@@ -192,15 +192,17 @@ async fn run(
     loop {
         let instance = current.borrow().clone();
         let (transition, done) = tokio::select! {
-            Some(lineage) = instance.caller.group.successor(), if !is_short => (Some(Transition::Join(lineage)), None),
-            Some((transition, done)) = requests.recv() => (Some(transition), Some(done)),
-            () = instance.work(&outputs, StdRng::seed_from_u64(rng.random())), if !is_short => return,
+            // Otherwise `work` may first report a shortage as a failure of Raft.
+            biased;
             Some(error) = instance.storage.shortage(), if !is_short => {
                 instance.stop().await;
                 outputs.end(&error);
                 is_short = true;
                 continue;
             }
+            Some(lineage) = instance.caller.group.successor(), if !is_short => (Some(Transition::Join(lineage)), None),
+            Some((transition, done)) = requests.recv() => (Some(transition), Some(done)),
+            () = instance.work(&outputs, StdRng::seed_from_u64(rng.random())), if !is_short => return,
             () = sleep(REOPEN_AFTER), if is_short => (None, None),
         };
         instance.stop().await;
