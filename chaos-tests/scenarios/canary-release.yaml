@@ -14,7 +14,7 @@ spec:
     - {name: checkout-canary.shop, port: 8080, backendsPerZone: 1, latency: 5ms}
   policies:
     - targetRefs: [{kind: Service, name: checkout}]
-      locality: {failback: {ramp: 12s, holdDown: 1s}}
+      locality: {failback: {ramp: 1s, holdDown: 1s}}
   routes:
     - service: checkout.shop
       kind: HTTPRoute
@@ -45,7 +45,7 @@ spec:
     - {name: kill, at: 17s, kill: {scope: $home, what: [backends]}}
     - {name: restart, at: 31s, restart: {scope: $home}}
     - name: promote
-      at: 36s
+      at: 49s
       route:
         service: checkout.shop
         kind: HTTPRoute
@@ -54,17 +54,18 @@ spec:
             backendRefs:
               - {name: checkout-primary, port: 8080, weight: 100}
               - {name: checkout-canary, port: 8080, weight: 0}
-    - {name: retire, at: 38s, scale: {service: checkout-canary.shop, to: 0}}
-  duration: 48s
+    - {name: retire, at: 51s, scale: {service: checkout-canary.shop, to: 0}}
+  duration: 61s
   expect:
     - {name: idle-canary, until: 17s, noProblems: true}
-    - {name: split, from: 7s, until: 17s, perKind: true, answeredPercent: {by: checkout-canary.shop, scope: $home, min: 14, max: 26}}
+    - {name: split, from: 7s, until: 17s, perKind: true, answeredPercent: {by: checkout-canary.shop, scope: $zone, min: 14, max: 26}}
     - {name: fails-over, from: 21s, until: 31s, perKind: true, successPercent: {min: 100}}
     - {name: split-remote, from: 21s, until: 31s, perKind: true, answeredPercent: {by: checkout-canary.shop, min: 14, max: 26}}
     - {name: by-weight, from: 21s, until: 31s, perKind: true, answeredPercent: {scope: {region: us-west}, min: 63, max: 77}}
-    - {name: promoted, from: 38s, perKind: true, answeredPercent: {by: checkout-primary.shop, min: 100}}
-    - {name: ramps-back, from: 38s, answeredPercent: {scope: $home, min: 50}}
-    - {name: no-outage, from: 38s, noProblems: true}
+    - {name: split-again, from: 39s, until: 49s, perKind: true, answeredPercent: {by: checkout-canary.shop, scope: $zone, min: 14, max: 26}}
+    - {name: promoted, from: 51s, perKind: true, answeredPercent: {by: checkout-primary.shop, min: 100}}
+    - {name: ramps-back, from: 39s, perKind: true, answeredPercent: {scope: $zone, min: 95}}
+    - {name: no-outage, from: 39s, noProblems: true}
     - {name: advances, until: 16s, kinds: [rust, grpcio, grpc-java, grpc-js], failed: {max: 0}}
     - {name: returns, from: 31s, kinds: [rust, grpcio, grpc-java, grpc-js], failed: {max: 0}}
     # These two can fail a call that starts while a route changes: see docs/routes.md.

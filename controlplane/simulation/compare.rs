@@ -19,19 +19,35 @@ const SETTLING_SECONDS: u64 = 900;
 const FAILBACK_SECONDS: u64 = 360;
 /// How long a client's share may lag behind a ramp.
 const RAMP_LAG: u64 = 8;
+/// By how much a share may differ from the expected one.
+const TOLERANCE: f64 = 0.03;
+/// What a capacity adds to that: the planner lets utilization differ from its target of 80% by 5 points.
+const DEAD_BAND: f64 = 0.05 / 0.8;
 
 fn locality(value: &Value) -> Option<Locality> {
     Locality::parse(value["region"].as_str()?, value["zone"].as_str().unwrap_or_default(), value["cluster"].as_str()?)
 }
 
-/// A description, if a share differs by more than 3 points.
-fn difference(client: &Client, expected: &Shares) -> Option<String> {
-    let actual = configured(&client.backends.borrow());
+fn served(client: &Client) -> Shares {
+    configured(&client.state.backends.borrow())
+}
+
+/// The parts of `rates` that go to each locality.
+fn fractions(rates: impl IntoIterator<Item = (Locality, f64)>) -> Shares {
+    let mut shares = Shares::new();
+    rates.into_iter().for_each(|(to, rate)| *shares.entry(to).or_default() += rate);
+    let sum: f64 = shares.values().sum();
+    shares.values_mut().for_each(|share| *share /= sum.max(f64::MIN_POSITIVE));
+    shares
+}
+
+/// A description, if a share differs by more than `tolerance`.
+fn difference(client: &Client, actual: &Shares, expected: &Shares, tolerance: f64) -> Option<String> {
     let of = |shares: &Shares, locality| shares.get(locality).copied().unwrap_or(0.0);
-    let differs = actual.keys().chain(expected.keys()).any(|it| (of(&actual, it) - of(expected, it)).abs() > 0.03);
+    let differs = actual.keys().chain(expected.keys()).any(|it| (of(actual, it) - of(expected, it)).abs() > tolerance);
     let show =
         |shares: &Shares| Vec::from_iter(shares.iter().map(|(to, it)| format!("{to} {:.0}%", 100.0 * it))).join(", ");
-    differs.then(|| format!("client {} is served [{}] instead of [{}]", client.number, show(&actual), show(expected)))
+    differs.then(|| format!("client {} is served [{}] instead of [{}]", client.number, show(actual), show(expected)))
 }
 
 /// The share and plan of each backend in an answer of `explain`.
@@ -78,12 +94,19 @@ impl Run {
         let Some(replica) = self.system.serving(client).cloned() else { return Ok(None) };
         let (call, zone) = (&client.call, client.locality.zone_name());
         let line = format!("GET explain/{}:{}?from={zone}&cluster=c{}", call.service, PORTS[call.port].1, call.cluster);
+        if !self.system.world.lock().files[call.cluster].lists_zone(client.locality) || self.is_unmatched(client) {
+            return Ok(None);
+        }
         let response = self.ask(&replica, &line, "")?;
         Ok(response.filter(|(status, _)| *status == 200 && self.shown(client).is_some()).map(|(_, body)| body))
     }
 
     pub fn check_explain(&mut self) -> Result<(), Violation> {
-        for client in self.federated_clients() {
+        // `explain` describes a service's own routes, which an ingress gateway does not follow.
+        let is_described = |it: &Rc<Client>| {
+            it.call.name != Name::Ingress || !self.system.world.lock().routes.contains_key(&it.call.service)
+        };
+        for client in Vec::from_iter(self.federated_clients().into_iter().filter(is_described)) {
             // `explain` is a second old when it is compared, so the two may differ for as long as a ramp lasts.
             self.eventually(Invariant::Explain, 150, |run| {
                 let Some(explained) = run.explain(&client)? else { return Ok(None) };
@@ -95,7 +118,7 @@ impl Run {
                     }
                 }
                 run.oracle.report.exercise(Invariant::Explain, shares.keys().any(|it| *it != client.locality));
-                Ok(difference(&client, &shares))
+                Ok(difference(&client, &served(&client), &shares, TOLERANCE))
             })?;
         }
         Ok(())
@@ -129,7 +152,7 @@ impl Run {
         let explained = explained.unwrap_or_default().to_string();
         let Some(shown) = self.shown(client) else { return Ok(Some("it is not served".to_owned())) };
         // `explain` does not describe a `cluster.local` name.
-        let is_away = configured(&client.backends.borrow()).into_keys().any(|to| to != client.locality);
+        let is_away = served(client).into_keys().any(|to| to != client.locality);
         if client.call.name == Name::ClusterLocal && is_away && self.now() < self.oracle.last_event + FAILBACK_SECONDS {
             return Ok(Some("its zone may be held down".to_owned()));
         }
@@ -150,11 +173,32 @@ impl Run {
         self.oracle.ledger.is_none() && shown.any(|it| it.reports_lost_policy())
     }
 
-    /// Spill by capacity has a dead band of 5 points, so it depends on what happened before.
-    fn has_capacity(&mut self, client: &Client) -> bool {
-        let (shown, world) = (self.shown(client), self.system.world.lock());
-        let has_capacity = shown.is_none_or(|it| !Rules::new(&world, &client.call, &it).field("capacity").is_null());
-        self.oracle.report.excuse(Excuse::PastSpill, has_capacity)
+    fn has_capacity(&self, client: &Client) -> bool {
+        self.shown(client)
+            .is_none_or(|it| Rules::new(&self.system.world.lock(), &client.call, &it).capacity().is_some())
+    }
+
+    fn tolerance(&self, client: &Client) -> f64 {
+        if self.has_capacity(client) { TOLERANCE + DEAD_BAND } else { TOLERANCE }
+    }
+
+    /// Whether `client` dials a name that a hand-written gateway does not route. `explain` and `what-if` take no name.
+    fn is_unmatched(&self, client: &Client) -> bool {
+        client.call.name == Name::Short && self.system.world.lock().clusters.iter().any(|it| it.hand_written)
+    }
+
+    /// Where the calls to the service of `client` go from its zone. Those to other ports count as its own, as in `what-if`.
+    fn zone_shares(&self, client: &Client) -> Shares {
+        let all = self
+            .system
+            .clients
+            .values()
+            .filter(|it| (it.locality, &it.call.service) == (client.locality, &client.call.service));
+        fractions(all.flat_map(|it| {
+            let shares =
+                served(if it.call.port != client.call.port && it.call.name.is_federated() { client } else { it });
+            shares.into_iter().map(|(to, share)| (to, share * f64::from(it.rate.get())))
+        }))
     }
 
     pub fn rehearse(&mut self, scope: Scope, lose: bool) -> Result<(), Violation> {
@@ -163,41 +207,39 @@ impl Run {
         }
         let mut predictions = Vec::new();
         for client in self.federated_clients() {
-            // Of several ports, names and routes, `what-if` shows only the worst.
-            let call = &client.call;
+            let (call, change) = (&client.call, if lose { "lose" } else { "drain" });
             let mut others = self.system.clients.values().filter(|it| it.call.service == call.service);
-            let is_plain = others.all(|it| it.call.port == call.port && it.call.name.is_federated());
-            let is_routed = self.system.world.lock().routes.contains_key(&call.service);
-            if self.oracle.report.excuse(Excuse::WorstCaseOnly, !is_plain || is_routed) || self.has_capacity(&client) {
+            let is_mixed =
+                others.any(|it| self.is_unmatched(it) || (it.call.name == Name::Pod && it.locality == client.locality));
+            if self.oracle.report.excuse(Excuse::WorstName, is_mixed) {
                 continue;
             }
             let line = format!(
-                "GET what-if?{}={scope}&services={}&detail=true",
-                if lose { "lose" } else { "drain" },
-                call.service
+                "GET what-if?{change}={scope}&services={}&port={}&detail=true",
+                call.service, PORTS[call.port].1
             );
             let Some(answer) = self.ok(call.cluster, &line, "")? else { continue };
-            let flows = list(&answer["cases"][0]["services"][0]["flows"]).iter();
+            // The backends of a route are listed beside the service.
+            let flows = list(&answer["cases"][0]["services"]).iter().flat_map(|service| list(&service["flows"]));
             let own = flows.filter(|flow| locality(&flow["source"]) == Some(client.locality));
-            let mut shares = Shares::new();
-            for (to, share) in own.filter_map(|it| locality(&it["destination"]).zip(it["after"].as_f64())) {
-                *shares.entry(self.system.world.lock().seen_from(call.cluster, to)).or_default() += share;
-            }
-            let sum: f64 = shares.values().sum();
-            shares.values_mut().for_each(|share| *share /= sum.max(f64::MIN_POSITIVE));
+            let rates = own.filter_map(|it| locality(&it["destination"]).zip(it["after"].as_f64()));
+            let shares =
+                fractions(rates.map(|(to, rate)| (self.system.world.lock().seen_from(call.cluster, to), rate)));
             predictions.push((client, shares));
         }
+        let wrong = |run: &mut Self| {
+            let mut all = predictions.iter();
+            Ok(all.find_map(|(client, it)| difference(client, &run.zone_shares(client), it, run.tolerance(client))))
+        };
+        let moves = wrong(self)?.is_some();
         if lose {
             self.perform(&Event::Pods { service: None, scope, state: PodState::Unready })?;
         } else if !self.drain(0, &full_drain(scope, None))? {
             return Ok(());
         }
-        let moves = predictions.iter().any(|(client, shares)| difference(client, shares).is_some());
         self.oracle.report.exercise(Invariant::WhatIf, moves);
         self.pass(REACTION)?;
-        self.eventually(Invariant::WhatIf, 150, |_| {
-            Ok(predictions.iter().find_map(|(client, it)| difference(client, it)))
-        })
+        self.eventually(Invariant::WhatIf, 150, wrong)
     }
 
     pub fn ramp(&mut self, scope: Scope, seconds: u64, restart: Option<(usize, Stop)>) -> Result<(), Violation> {
@@ -205,10 +247,10 @@ impl Run {
             return Ok(());
         }
         let inside = |client: &Client| -> f64 {
-            configured(&client.backends.borrow()).into_iter().filter(|(to, _)| scope.contains(*to)).map(|it| it.1).sum()
+            served(client).into_iter().filter(|(to, _)| scope.contains(*to)).map(|it| it.1).sum()
         };
         let mut clients = self.federated_clients();
-        clients.retain(|client| inside(client) > 0.99 && !self.has_capacity(client));
+        clients.retain(|client| inside(client) > 0.99);
         let began = self.now();
         if clients.is_empty() || !self.drain(0, &full_drain(scope, Some(seconds)))? {
             return Ok(());
@@ -229,9 +271,11 @@ impl Run {
         for (client, shares) in clients.iter().zip(shares).filter(|(client, _)| inside(client) < 0.99) {
             self.oracle.report.exercise(Invariant::Ramp, true);
             let left = |elapsed: u64| (1.0 - elapsed as f64 / seconds as f64).max(inside(client));
+            // A drain removes capacity, so a scope that has some to spare empties later.
+            let (tolerance, slack) = (self.tolerance(client), if self.has_capacity(client) { 1.0 } else { TOLERANCE });
             for served in shares.windows(RAMP_LAG as usize).filter(|all| all.iter().all(|it| it.1.is_some())) {
                 let Some(&(elapsed, Some(share))) = served.last() else { continue };
-                if !(left(elapsed) - 0.03..=left(elapsed - RAMP_LAG) + 0.03).contains(&share) {
+                if !(left(elapsed) - tolerance..=left(elapsed - RAMP_LAG) + slack).contains(&share) {
                     let detail = format!("client {} sends {share:.2} there after {elapsed} s", client.number);
                     return Err(self.violation(Invariant::Ramp, detail));
                 }
@@ -248,8 +292,8 @@ impl Run {
         }
         self.pass(REACTION)?;
         let clients = self.system.clients.clone().into_values();
-        let clients = clients.filter(|it| it.call.cluster == cluster && !self.has_capacity(it));
-        let before = Vec::from_iter(clients.map(|client| (client.clone(), configured(&client.backends.borrow()))));
+        let clients = clients.filter(|it| it.call.cluster == cluster);
+        let before = Vec::from_iter(clients.map(|client| (client.clone(), served(&client))));
         for replica in 0..clusters[cluster].replicas {
             self.perform(&Event::Restart { cluster, replica, how: Stop::Wiped, seconds: 1 })?;
         }
@@ -262,6 +306,8 @@ impl Run {
             return Ok(());
         }
         self.oracle.report.exercise(Invariant::Current, !before.is_empty());
-        self.eventually(Invariant::Current, 150, |_| Ok(before.iter().find_map(|(client, it)| difference(client, it))))
+        self.eventually(Invariant::Current, 150, |run| {
+            Ok(before.iter().find_map(|(client, it)| difference(client, &served(client), it, run.tolerance(client))))
+        })
     }
 }

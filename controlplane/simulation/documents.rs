@@ -1,41 +1,57 @@
 //! The files and request bodies that an operator would write for a world. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
-use crate::history::{Drain, PORTS, Policy, SourceFault, Target, ZONES, split};
+use crate::history::{Drain, PORTS, Policy, SourceFault, Target, split};
+use crate::layout::Layout;
 use crate::system::envoy::INBOUND_PORT;
 use crate::world::World;
 
 /// The name of the topology, and its trust domain.
 pub const FEDERATION: &str = "simulated";
 
-pub fn topology(world: &World, version: usize) -> String {
+/// The namespace and name of a hand-written gateway.
+pub const HAND_WRITTEN: &str = "portolan/networks";
+
+pub fn topology(world: &World, layout: &Layout) -> String {
     let name = |region: usize| format!("r{region}");
+    let listed = || world.clusters.iter().enumerate().filter(|(number, _)| layout.lists(*number));
+    let all = BTreeSet::from_iter(listed().map(|(_, cluster)| cluster.region));
     let (mut regions, mut failover, mut boundaries) = (Vec::new(), BTreeMap::new(), BTreeMap::<_, Vec<_>>::new());
-    for region in 0..world.regions() {
-        let clusters = world.clusters.iter().enumerate().filter(|(_, cluster)| cluster.region == region);
-        let clusters = Vec::from_iter(clusters.map(|(number, cluster)| {
+    for region in all.iter().copied() {
+        let clusters = Vec::from_iter(listed().filter(|(_, it)| it.region == region).map(|(number, cluster)| {
             let gateways = world.envoys_of(number).map(|(address, _)| format!("{address}:{INBOUND_PORT}"));
             json!({
                 "name": format!("c{number}"),
-                "controlPlane": {"address": format!("peers-{number}"), "voter": cluster.voter},
-                "network": format!("n{}", cluster.network),
+                "controlPlane": {"address": peers(number, layout.addresses[number]), "voter": cluster.voter},
+                "network": format!("n{}", layout.networks[number]),
                 "gateways": Vec::from_iter(gateways),
             })
         }));
-        let zones = ZONES.map(|zone| format!("r{region}-{zone}"));
+        let zones = world.localities().filter(|it| it.region == region && layout.lists_zone(*it));
+        let zones = BTreeSet::from_iter(zones.map(|it| it.zone_name()));
         regions.push(json!({"name": name(region), "zones": zones, "clusters": clusters}));
-        let targets = world.failover(version, region).into_iter();
+        let targets = layout.failover(region, world.regions()).into_iter().filter(|(to, _)| all.contains(to));
         let targets = Vec::from_iter(targets.map(|(to, weight)| json!({"region": name(to), "weight": weight})));
         failover.extend((!targets.is_empty()).then(|| (name(region), targets)));
-        boundaries.entry(format!("b{}", World::boundary(version, region))).or_default().push(name(region));
+        boundaries.entry(format!("b{}", layout.boundary(region))).or_default().push(name(region));
     }
     let spec = json!({"regions": regions, "failover": failover, "boundaries": boundaries});
     json!({"apiVersion": "portolan.dev/v1alpha1", "kind": "Topology", "metadata": {"name": FEDERATION}, "spec": spec})
         .to_string()
+}
+
+/// The host name of a cluster's control plane, after it has changed so many `times`.
+pub fn peers(cluster: usize, times: u32) -> String {
+    format!("peers-{cluster}-{times}")
+}
+
+/// The namespace and name of the Gateway for a port of `service`.
+pub fn ingress(service: &str, port: usize) -> String {
+    format!("{}/{}-{}", split(service).1, split(service).0, PORTS[port].0)
 }
 
 /// All objects of a cluster, as one `List`.
@@ -45,7 +61,7 @@ pub fn manifests(world: &World, cluster: usize) -> String {
         Some(SourceFault::Empty) => return String::new(),
         None => {}
     }
-    let mut items = Vec::new();
+    let mut items = gateway_objects(world, cluster);
     for (_, namespace) in world.unexported.iter().filter(|(at, _)| *at == cluster) {
         let metadata = json!({"name": namespace, "labels": {"portolan.dev/export": "false"}});
         items.push(json!({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata}));
@@ -83,6 +99,39 @@ pub fn manifests(world: &World, cluster: usize) -> String {
         }));
     }
     json!({"apiVersion": "v1", "kind": "List", "items": items}).to_string()
+}
+
+/// The ingress gateways of a cluster and its hand-written one, with their routes.
+fn gateway_objects(world: &World, cluster: usize) -> Vec<Value> {
+    let version = "gateway.networking.k8s.io/v1";
+    let reference =
+        |name: &str| name.split_once('/').map(|(namespace, name)| json!({"namespace": namespace, "name": name}));
+    let gateway = |name: &str| {
+        let allowed = json!({"namespaces": {"from": "All"}});
+        let listener = json!({"name": "calls", "port": INBOUND_PORT, "protocol": "HTTP", "allowedRoutes": allowed});
+        let spec = json!({"gatewayClassName": "portolan", "listeners": [listener]});
+        json!({"apiVersion": version, "kind": "Gateway", "metadata": reference(name), "spec": spec})
+    };
+    let route = |gateway: &str, service: &str, backend: Value| {
+        let name = format!("{}/{}-from-{}", split(service).1, split(service).0, gateway.replace('/', "-"));
+        let hostnames = [service.to_owned(), format!("{service}.svc.clusterset.local")];
+        let spec =
+            json!({"parentRefs": [reference(gateway)], "hostnames": hostnames, "rules": [{"backendRefs": [backend]}]});
+        json!({"apiVersion": version, "kind": "GRPCRoute", "metadata": reference(&name), "spec": spec})
+    };
+    let mut items = Vec::new();
+    for (_, service, port) in world.ingresses.iter().filter(|(at, ..)| *at == cluster) {
+        let (name, group) = (ingress(service, *port), "multicluster.x-k8s.io");
+        let backend =
+            json!({"group": group, "kind": "ServiceImport", "name": split(service).0, "port": PORTS[*port].1});
+        items.extend([gateway(&name), route(&name, service, backend)]);
+    }
+    if world.clusters[cluster].hand_written && !world.envoys.is_empty() {
+        items.push(gateway(HAND_WRITTEN));
+        let services = world.services.iter().filter(|(at, service)| *at == cluster && !service.contains("-canary"));
+        items.extend(services.map(|(_, it)| route(HAND_WRITTEN, it, json!({"name": split(it).0, "port": PORTS[0].1}))));
+    }
+    items
 }
 
 fn service_objects(
@@ -143,6 +192,8 @@ pub fn policy(target: &Target, policy: &Policy, tag: u64) -> Value {
         "targetRefs": [reference],
         "timeout": format!("{tag}ms"),
         "loadBalancer": policy.warmup.map(|it| json!({"warmup": {"window": format!("{it}s")}})),
+        "retry": policy.retries.map(|attempts| json!({"attempts": attempts})),
+        "pathHealth": policy.enforce.then_some("Enforce"),
         "stayWithin": policy.stay_within,
         "capacity": policy.capacity.map(|rate| json!({"requestsPerSecond": rate})),
         "locality": (locality != json!({})).then_some(locality),

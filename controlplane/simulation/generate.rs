@@ -5,8 +5,8 @@ use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 
 use crate::history::{
-    Call, Cluster, Drain, EnvoyState, Event, History, Misbehavior, Name, PORTS, PodState, Policy, Route, Scope,
-    SourceFault, Step, Stop, TOPOLOGIES, Target, ZONES, canary_of, split,
+    Call, Cluster, Drain, Edit, EnvoyState, Event, History, Limit, Misbehavior, Name, PORTS, PodState, Policy, Route,
+    Scope, SourceFault, Step, Stop, TOPOLOGIES, Target, ZONES, canary_of, split,
 };
 
 const SERVICES: [&str; 3] = ["cart.shop", "feed.shop", "pay.bank"];
@@ -15,7 +15,7 @@ const UNTIL_HEALED: u64 = 86_400;
 
 /// Draws the events of one feature. To add a feature, add a function here.
 type Feature = fn(&mut Draw) -> Vec<Event>;
-const FEATURES: [Feature; 19] = [
+const FEATURES: [Feature; 24] = [
     Draw::deployment,
     Draw::pod_fault,
     Draw::export,
@@ -35,6 +35,11 @@ const FEATURES: [Feature; 19] = [
     Draw::source_fault,
     Draw::ramp,
     Draw::port,
+    Draw::edit,
+    Draw::partial_fault,
+    Draw::overload,
+    Draw::fault_without_control_plane,
+    Draw::write_around_fault,
 ];
 
 struct Draw {
@@ -43,7 +48,10 @@ struct Draw {
     services: &'static [&'static str],
     calls: Vec<Call>,
     drains: Vec<Drain>,
-    quick_failback: bool,
+    /// What every policy has.
+    common: Policy,
+    /// The last version of the topology.
+    version: usize,
     has_ramp: bool,
 }
 
@@ -52,14 +60,20 @@ pub fn history(seed: u64) -> History {
     let count: usize = *[2, 2, 3, 3, 3, 3, 4, 4, 5, 6].choose(&mut rng).unwrap();
     let (regions, voters) = (rng.random_range(2..=count.min(4)), if count > 2 && rng.random_bool(0.8) { 3 } else { 1 });
     let networks = *[1, 1, 1, 1, 1, 1, 2, count].choose(&mut rng).unwrap();
-    let cluster = |number: usize| {
-        let replicas = *[1, 1, 1, 1, 2, 3].choose(&mut rng).unwrap();
-        Cluster { region: number % regions, replicas, voter: number < voters, network: number % networks }
+    let hand_written = if networks > 1 { *[0.0, 0.0, 0.5, 1.0].choose(&mut rng).unwrap() } else { 0.0 };
+    let cluster = |number: usize| Cluster {
+        region: number % regions,
+        replicas: *[1, 1, 1, 1, 2, 3].choose(&mut rng).unwrap(),
+        voter: number < voters,
+        network: number % networks,
+        hand_written: rng.random_bool(hand_written),
+        one_zone: rng.random_bool(0.15),
     };
     let clusters = (0..count).map(cluster).collect();
-    let (services, quick_failback) = (&SERVICES[..rng.random_range(1..=SERVICES.len())], rng.random_bool(0.8));
-    let mut draw =
-        Draw { rng, clusters, services, calls: Vec::new(), drains: Vec::new(), quick_failback, has_ramp: false };
+    let services = &SERVICES[..rng.random_range(1..=SERVICES.len())];
+    let common = Policy { quick_failback: rng.random_bool(0.8), enforce: rng.random_bool(0.3), ..Policy::default() };
+    let (calls, drains) = Default::default();
+    let mut draw = Draw { rng, clusters, services, calls, drains, common, version: 0, has_ramp: false };
 
     let now = |event| Step { wait: 0, event };
     let mut steps: Vec<Step> = draw.setup().into_iter().map(now).collect();
@@ -123,12 +137,12 @@ impl Draw {
 
     fn scope(&mut self) -> Scope {
         let cluster = self.cluster();
-        let (region, zone) = (self.clusters[cluster].region, self.rng.random_range(0..ZONES.len()));
+        let (region, zone) = (self.clusters[cluster].region, self.rng.random_range(0..self.clusters[cluster].zones()));
         self.one_of(&[Scope::Region(region), Scope::Cluster(cluster), Scope::Zone(region, zone)])
     }
 
     fn setup(&mut self) -> Vec<Event> {
-        let mut events = Vec::new();
+        let mut events = vec![Event::Latency { milliseconds: self.one_of(&[2, 20]) }];
         for service in self.services {
             for cluster in 0..self.clusters.len() {
                 let (service, pods) = ((*service).to_owned(), self.rng.random_range(1..=3));
@@ -141,8 +155,8 @@ impl Draw {
         events.push(Event::Settle);
         let mut namespaces: Vec<_> = self.services.iter().map(|service| split(service).1.to_owned()).collect();
         namespaces.dedup();
-        for namespace in namespaces.into_iter().filter(|_| self.quick_failback) {
-            let policy = Some(Policy { quick_failback: true, ..Policy::default() });
+        for namespace in namespaces.into_iter().filter(|_| self.common != Policy::default()) {
+            let policy = Some(self.common.clone());
             events.push(Event::Policy { at: 0, target: Target::Namespace(namespace), policy });
         }
         // Routes and policy affect only what happens after them.
@@ -165,8 +179,12 @@ impl Draw {
                 Name::Clusterset,
                 Name::ClusterLocal,
                 Name::Pod,
+                Name::Ingress,
             ]),
             port: self.one_of(&[0, 0, 1]),
+            delta: self.rng.random_bool(0.3),
+            deadline: self.maybe(0.2, |_| 300),
+            streams: self.one_of(&[0, 0, 0, 0, 3]),
         };
         self.calls.push(call.clone());
         Event::Call { client: self.calls.len() - 1, call, rate: self.one_of(&[50, 100, 200]) }
@@ -193,6 +211,35 @@ impl Draw {
     fn pod_fault(&mut self) -> Vec<Event> {
         let states = [PodState::Healthy, PodState::Unready, PodState::Unready, PodState::Refusing, PodState::Failing];
         vec![Event::Pods { service: self.maybe(0.5, Self::workload), scope: self.scope(), state: self.one_of(&states) }]
+    }
+
+    fn partial_fault(&mut self) -> Vec<Event> {
+        let state = self.one_of(&[PodState::Flaky, PodState::Slow]);
+        vec![Event::Pods { service: self.maybe(0.5, Self::workload), scope: self.scope(), state }]
+    }
+
+    /// Limits a service's pods, and usually states that as their capacity.
+    fn overload(&mut self) -> Vec<Event> {
+        let (service, per_second) = (self.service(), self.one_of(&[50, 150, 400]));
+        let policy = Some(Policy { capacity: Some(per_second), ..self.common.clone() });
+        let stated =
+            self.maybe(0.7, |it| Event::Policy { at: it.cluster(), target: Target::Service(service.clone()), policy });
+        let limit = Event::Limit { service, limit: Limit { per_second, reported: self.rng.random_bool(0.3) } };
+        [Vec::from_iter(stated), vec![limit], self.demand()].concat()
+    }
+
+    fn fault_without_control_plane(&mut self) -> Vec<Event> {
+        let (cluster, state) =
+            (self.one_of(&self.calls.clone()).cluster, self.one_of(&[PodState::Unready, PodState::Refusing]));
+        let kill = |replica| Event::Restart { cluster, replica, how: Stop::Kill, seconds: 60 };
+        let fault = Event::Pods { service: None, scope: Scope::Cluster(cluster), state };
+        [vec![Event::Settle], (0..self.clusters[cluster].replicas).map(kill).collect(), vec![fault]].concat()
+    }
+
+    /// Writes policy during a fault of a control plane, and after it.
+    fn write_around_fault(&mut self) -> Vec<Event> {
+        let fault = self.one_of::<Feature>(&[Self::restart, Self::replica_fault, Self::network])(self);
+        [fault, self.policy(), vec![Event::Settle, Event::Heal, Event::Settle, Event::Settle], self.policy()].concat()
     }
 
     fn gateway_fault(&mut self) -> Vec<Event> {
@@ -274,7 +321,8 @@ impl Draw {
             preference: it.maybe(0.2, |it| it.one_of(&["Region", "None"]).to_owned()),
             capacity: it.maybe(0.2, |it| it.one_of(&[30, 100, 1000])),
             warmup: it.maybe(0.3, |it| it.one_of(&[4, 10])),
-            quick_failback: it.quick_failback,
+            retries: it.maybe(0.3, |it| it.one_of(&[1, 3])),
+            ..it.common.clone()
         };
         vec![Event::Policy { at: self.cluster(), target, policy: self.maybe(0.85, policy) }]
     }
@@ -327,8 +375,25 @@ impl Draw {
     }
 
     fn topology(&mut self) -> Vec<Event> {
-        let (version, first) = (self.rng.random_range(0..TOPOLOGIES), self.cluster());
-        let reached = self.rng.random_range(1..=self.clusters.len());
+        self.version = self.rng.random_range(0..TOPOLOGIES);
+        self.deploy()
+    }
+
+    fn edit(&mut self) -> Vec<Event> {
+        let (cluster, learner) = (self.cluster(), Scope::Cluster(self.clusters.len() - 1));
+        let (zone, listed) = (Scope::Zone(self.clusters[cluster].region, 1), self.rng.random_bool(0.3));
+        let network = Edit::Network { cluster, network: self.rng.random_range(0..3) };
+        let lists = [zone, learner].map(|scope| Edit::List { scope, listed });
+        let edit = self.one_of(&[lists[0], lists[0], lists[1], Edit::Address { cluster }, network]);
+        // The connections to an old address end with it.
+        let moved = (0..self.clusters[cluster].replicas).filter(|_| edit == Edit::Address { cluster });
+        let restarts = moved.map(|replica| Event::Restart { cluster, replica, how: Stop::Graceful, seconds: 3 });
+        [vec![Event::Edit(edit)], restarts.collect(), self.deploy()].concat()
+    }
+
+    /// Gives the topology to some clusters.
+    fn deploy(&mut self) -> Vec<Event> {
+        let (version, first, reached) = (self.version, self.cluster(), self.rng.random_range(1..=self.clusters.len()));
         (0..reached).map(|n| Event::Topology { cluster: (first + n) % self.clusters.len(), version }).collect()
     }
 

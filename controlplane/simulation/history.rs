@@ -22,16 +22,32 @@ pub struct History {
     pub steps: Vec<Step>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Cluster {
     /// Region number `n` is named `rN`.
     pub region: usize,
     pub replicas: usize,
     pub voter: bool,
-    /// With several networks, every cluster has a network gateway with an Envoy in each zone.
+    /// With several networks, every cluster has a gateway with an Envoy in each zone.
     #[serde(default)]
     pub network: usize,
+    /// Whether that is an ingress gateway with routes to the first port of each Service, instead of the network gateway.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub hand_written: bool,
+    /// Whether it runs only in the first of its region's zones.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub one_zone: bool,
+}
+
+impl Cluster {
+    pub fn zones(self) -> usize {
+        if self.one_zone { 1 } else { ZONES.len() }
+    }
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 /// An event, after `wait` seconds.
@@ -83,6 +99,15 @@ pub enum Event {
         service: Option<String>,
         scope: Scope,
         state: PodState,
+    },
+    /// Sets how long a call to an idle pod takes. At first, it takes no time.
+    Latency {
+        milliseconds: u32,
+    },
+    /// Limits the calls that each pod of a service can answer, until all faults end.
+    Limit {
+        service: String,
+        limit: Limit,
     },
     Export {
         namespace: String,
@@ -148,7 +173,9 @@ pub enum Event {
     Recover {
         at: usize,
     },
-    /// Gives one cluster another version of the topology, with other failover targets and boundaries.
+    /// Changes the topology. A cluster gets the change with its next `Topology`.
+    Edit(Edit),
+    /// Gives one cluster the edited topology, with this version of its failover targets and boundaries.
     Topology {
         cluster: usize,
         version: usize,
@@ -202,6 +229,26 @@ pub enum Event {
     },
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub enum Edit {
+    /// Adds or removes a cluster that is no voter, or a region's second zone. Its programs run all the time.
+    List { scope: Scope, listed: bool },
+    /// A control plane gets a new address. The old one stops answering at once.
+    Address { cluster: usize },
+    /// A cluster with gateways moves to another network, at once.
+    Network { cluster: usize, network: usize },
+}
+
+/// Calls queue as a pod nears this rate, and those beyond it fail.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Limit {
+    pub per_second: u32,
+    /// Whether pods report their utilization, by ORCA.
+    pub reported: bool,
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Scope {
     Region(usize),
@@ -219,6 +266,10 @@ pub enum PodState {
     Refusing,
     /// Is ready, and fails every call.
     Failing,
+    /// Is ready, and fails 30% of calls.
+    Flaky,
+    /// Is ready, and takes 20 times as long, at least 400 ms.
+    Slow,
     /// Has never been ready.
     Starting,
 }
@@ -268,7 +319,7 @@ pub struct Route {
     pub primary: bool,
 }
 
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Call {
     pub cluster: usize,
@@ -277,17 +328,29 @@ pub struct Call {
     pub name: Name,
     /// An index into [`PORTS`].
     pub port: usize,
+    /// Whether the client speaks delta xDS.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub delta: bool,
+    /// In milliseconds. The default is a second.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub deadline: Option<u32>,
+    /// How many streams it keeps open, beside its calls. Each stays with its pod.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub streams: usize,
 }
 
 /// The form of the name that a client dials.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub enum Name {
     Short,
+    #[default]
     Namespaced,
     Clusterset,
     ClusterLocal,
     /// The hostname of the oldest pod in the client's cluster.
     Pod,
+    /// The client is the Envoy of an ingress gateway, whose route leads to the ServiceImport.
+    Ingress,
 }
 
 impl Name {
@@ -317,7 +380,12 @@ pub struct Policy {
     /// The window of warm-up, in seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warmup: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retries: Option<u32>,
     pub quick_failback: bool,
+    /// Whether path health acts on partial faults too.
+    #[serde(skip_serializing_if = "is_default")]
+    pub enforce: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -356,7 +424,7 @@ impl Stop {
 pub struct Locality {
     pub region: usize,
     pub cluster: usize,
-    /// `None` for a whole cluster, as clients on another network see it.
+    /// `None` for a whole cluster, as clients on another network see it, and for a zone that a topology lacks.
     pub zone: Option<usize>,
 }
 
@@ -410,7 +478,7 @@ impl Call {
         let (service, port) = (&self.service, PORTS[self.port].1);
         match self.name {
             Name::Short => format!("{}:{port}", split(service).0),
-            Name::Namespaced => format!("{service}:{port}"),
+            Name::Namespaced | Name::Ingress => format!("{service}:{port}"),
             Name::Clusterset => format!("{service}.svc.clusterset.local:{port}"),
             Name::Pod => format!("pod-0.{service}:{port}"),
             Name::ClusterLocal => format!("{service}.svc.cluster.local:{port}"),
@@ -426,91 +494,4 @@ pub fn split(service: &str) -> (&str, &str) {
 pub fn canary_of(service: &str) -> String {
     let (name, namespace) = split(service);
     format!("{name}-canary.{namespace}")
-}
-
-impl fmt::Display for Event {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let all = |service: &Option<String>| service.clone().unwrap_or_else(|| "all services".to_owned());
-        match self {
-            Self::Scale { service, cluster, pods } => write!(f, "c{cluster} scales {service} to {pods} per zone"),
-            Self::Rollout { service, cluster } => write!(f, "c{cluster} replaces the pods of {service}"),
-            Self::Surge { service, cluster, pods } => write!(f, "c{cluster} starts {pods} more of {service} per zone"),
-            Self::Weight { service, cluster, weight } => write!(f, "c{cluster} gives {service} the weight {weight}"),
-            Self::Port { service, cluster, target: None } => write!(f, "c{cluster} removes a port of {service}"),
-            Self::Port { service, cluster, target: Some(target) } => {
-                write!(f, "c{cluster} leads a port of {service} to {target}")
-            }
-            Self::Delete { service, cluster } => write!(f, "c{cluster} deletes {service}"),
-            Self::Pods { service, scope, state } => write!(f, "pods of {} in {scope} turn {state:?}", all(service)),
-            Self::Export { namespace, cluster, exported: true } => write!(f, "c{cluster} exports {namespace}"),
-            Self::Export { namespace, cluster, .. } => write!(f, "c{cluster} stops exporting {namespace}"),
-            Self::Route { service, route: None } => write!(f, "the route of {service} is deleted"),
-            Self::Route { service, route: Some(Route { canary_percent, primary }) } => {
-                let stable = if *primary { "its primary" } else { "itself" };
-                write!(f, "a route of {service} sends {canary_percent}% to its canary, and the rest to {stable}")
-            }
-            Self::Call { client, call, rate } => {
-                let (zone, cluster) = (ZONES[call.zone], call.cluster);
-                write!(f, "client {client} in zone {zone} of c{cluster} calls {} {rate} times a second", call.dialed())
-            }
-            Self::Leave { client } => write!(f, "client {client} leaves"),
-            Self::Misbehave { client, how } => write!(f, "client {client} misbehaves ({how:?})"),
-            Self::Policy { at, target, policy: None } => write!(f, "at c{at}, the policy of {target:?} is deleted"),
-            Self::Policy { at, target, policy: Some(policy) } => {
-                write!(f, "at c{at}, {target:?} gets the policy {}", serde_json::json!(policy))
-            }
-            Self::Drain { at, drain: Drain { scope, service, percent, local, seconds, over } } => {
-                let local = if *local { " locally" } else { "" };
-                write!(f, "at c{at}, {scope} is drained{local} by {percent}% for {}", all(service))?;
-                over.map_or(Ok(()), |seconds| write!(f, ", over {seconds} s"))?;
-                seconds.map_or(Ok(()), |seconds| write!(f, ", for {seconds} s"))
-            }
-            Self::Drains(drains) => {
-                let each = drains.iter().cloned().map(|(at, drain)| Self::Drain { at, drain }.to_string());
-                write!(f, "at once: {}", Vec::from_iter(each).join("; "))
-            }
-            Self::Undrain { at, scope, local: true } => write!(f, "at c{at}, the local drains of {scope} are ended"),
-            Self::Undrain { at, scope, .. } => write!(f, "at c{at}, the drains of {scope} are ended"),
-            Self::Suspend { at, seconds } => write!(f, "c{at} suspends path health for {seconds} s"),
-            Self::Rehearse { scope, lose: true } => write!(f, "what-if predicts the loss of {scope}, which follows"),
-            Self::Rehearse { scope, .. } => write!(f, "what-if predicts a drain of {scope}, which follows"),
-            Self::Ramp { scope, seconds, restart } => {
-                write!(f, "{scope} is drained over {seconds} s")?;
-                restart.map_or(Ok(()), |(cluster, how)| write!(f, ", and c{cluster} restarts halfway ({how:?})"))
-            }
-            Self::Backup { at } => write!(f, "at c{at}, policy is backed up"),
-            Self::Restore { at } => write!(f, "at c{at}, the last backup is restored"),
-            Self::Recover { at } => write!(f, "at c{at}, the quorum is recovered"),
-            Self::Topology { cluster, version } => write!(f, "c{cluster} gets version {version} of the topology"),
-            Self::Restart { cluster, replica, how, seconds } => {
-                write!(f, "replica c{cluster}-{replica} is down for {seconds} s ({how:?})")
-            }
-            Self::Partition { from, to, one_way, pods } => {
-                let what = if *pods { "all packets" } else { "the control plane's packets" };
-                write!(f, "{what} from c{from} to c{to}{} are dropped", if *one_way { "" } else { " and back" })
-            }
-            Self::Isolate { cluster, replica } => write!(f, "replica c{cluster}-{replica} is cut off from the others"),
-            Self::FillDisk { cluster, replica } => write!(f, "the disk of replica c{cluster}-{replica} is full"),
-            Self::Source { cluster, fault } => write!(f, "the source of c{cluster} turns {fault:?}"),
-            Self::Envoys { scope, state } => write!(f, "the Envoys in {scope} turn {state:?}"),
-            Self::SlowLink { between: [a, b], milliseconds } => write!(f, "c{a} to c{b} takes {milliseconds} ms"),
-            Self::ClockStep { cluster, seconds } => write!(f, "the clocks of c{cluster} are off by {seconds} s"),
-            Self::Heal => write!(f, "all faults end"),
-            Self::Settle => write!(f, "everything settles"),
-            Self::Renew { cluster } => write!(f, "the control plane of c{cluster} is replaced by a new one"),
-        }
-    }
-}
-
-impl fmt::Display for History {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (number, Cluster { region, replicas, voter, network }) in self.clusters.iter().enumerate() {
-            writeln!(
-                f,
-                "  c{number} is a {} in r{region} on network {network}; replicas: {replicas}",
-                if *voter { "voter" } else { "learner" }
-            )?;
-        }
-        self.steps.iter().try_for_each(|Step { wait, event }| writeln!(f, "  +{wait:>3} s  {event}"))
-    }
 }

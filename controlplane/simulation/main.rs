@@ -5,10 +5,14 @@
 #![allow(unreachable_pub, reason = "a program exports nothing")]
 
 mod compare;
+mod describe;
 mod documents;
+mod fleet;
 mod generate;
 mod history;
+mod layout;
 mod oracle;
+mod pods;
 mod process;
 mod run;
 mod shrink;

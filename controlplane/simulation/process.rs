@@ -8,6 +8,7 @@ use std::process::{Command, Stdio};
 
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
+use tempfile::TempDir;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::Writer;
 
@@ -20,11 +21,16 @@ pub const WORKER: &str = "--worker";
 /// The futures of a debug build are large.
 const STACK: usize = 64 << 20;
 
-pub fn run(history: &History) -> Outcome {
+/// This program, in a new folder. With relative paths, no message has the folder's random name.
+pub fn command() -> (TempDir, Command) {
     let (folder, mut command) = (tempfile::tempdir().unwrap(), Command::new(std::env::current_exe().unwrap()));
-    // With relative paths, no message has the folder's random name.
-    command.arg(WORKER).current_dir(&folder).stdin(Stdio::piped()).stdout(Stdio::piped());
-    let mut worker = command.spawn().unwrap();
+    command.current_dir(&folder);
+    (folder, command)
+}
+
+pub fn run(history: &History) -> Outcome {
+    let (_folder, mut command) = command();
+    let mut worker = command.arg(WORKER).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     serde_json::to_writer(io::BufWriter::new(worker.stdin.take().unwrap()), history).unwrap();
     let output = worker.wait_with_output().unwrap();
     serde_json::from_slice(&output.stdout).unwrap_or_else(|_| {
@@ -35,14 +41,18 @@ pub fn run(history: &History) -> Outcome {
 
 pub fn work() {
     let history: History = serde_json::from_reader(io::stdin().lock()).unwrap();
+    println!("{}", serde_json::json!(exactly(history.seed, move || run::run(&history))));
+}
+
+/// Runs `work`, which must be all that this process does.
+pub fn exactly<T: Send + 'static>(seed: u64, work: impl FnOnce() -> T + Send + 'static) -> T {
     let timer: fn(&mut Writer<'_>) -> std::fmt::Result =
         |out| turmoil::sim_elapsed().map_or(Ok(()), |elapsed| write!(out, "{:.2}", elapsed.as_secs_f64()));
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| "off".into());
     tracing_subscriber::fmt().with_env_filter(filter).with_timer(timer).with_ansi(false).with_writer(io::stderr).init();
     portolan_federation::simulation::enable();
-    mad_turmoil::rand::set_rng(StdRng::seed_from_u64(history.seed));
+    mad_turmoil::rand::set_rng(StdRng::seed_from_u64(seed));
     let _clocks = mad_turmoil::time::SimClocksGuard::init();
     // This thread has drawn its hash keys already.
-    let running = std::thread::Builder::new().stack_size(STACK).spawn(move || run::run(&history));
-    println!("{}", serde_json::json!(running.unwrap().join().unwrap()));
+    std::thread::Builder::new().stack_size(STACK).spawn(work).unwrap().join().unwrap()
 }

@@ -102,6 +102,7 @@ impl Run {
         let mut others =
             (0..world.clusters.len()).filter(|it| world.clusters[*it].voter && !self.lost_disks.contains(it));
         !(world.partitions.is_empty() && world.isolated.is_empty())
+            || world.has_wrong_topology()
             || others.any(|it| self.system.replicas[it].iter().any(|it| !it.state.ready.get()))
     }
 
@@ -116,8 +117,9 @@ impl Run {
             self.pass(1)?;
             if let Some(response) = slot.take() {
                 tracing::debug!("{line}: {} {}", response.0, response.1);
-                // The generator writes only valid documents.
-                if response.0 == 400 && !line.contains("drains") {
+                // The generator writes only documents that are valid in a whole topology.
+                let is_whole = self.system.world.lock().files[replica.net.cluster].omitted.is_empty();
+                if response.0 == 400 && is_whole && !line.contains("drains") {
                     return Err(self.violation(Invariant::Runs, format!("{line} is refused: {}", response.1)));
                 }
                 return Ok(Some(response));
@@ -204,9 +206,13 @@ impl Run {
             Some(policy) => self.request(at, "POST policies", &documents::policy(target, policy, tag).to_string())?,
             None => self.request(at, &format!("DELETE policies/TrafficPolicy/{namespace}/{name}"), "")?,
         };
+        let is_written = response.as_ref().is_some_and(|(status, _)| *status == 200);
+        self.oracle
+            .report
+            .exercise(Invariant::PolicySpreads, is_written && self.system.has_faults() && before.is_some());
         if policy.is_some() && began >= self.last_fault + WRITABLE_SECONDS {
             self.oracle.report.exercise(Invariant::Writable, self.last_fault > REACTION);
-            if response.as_ref().is_none_or(|(status, _)| *status != 200) {
+            if !is_written {
                 return Err(self.violation(Invariant::Writable, format!("without a fault, a write gets {response:?}")));
             }
         }
@@ -269,7 +275,13 @@ impl Run {
             }
         }
         for client in self.system.clients.values() {
-            tracing::debug!("client {} at {:?}: {:?}", client.number, client.replica.get(), client.backends.borrow());
+            tracing::debug!(
+                "client {} at {:?}: {:?}",
+                client.number,
+                client.state.replica.get(),
+                client.state.backends.borrow()
+            );
         }
+        self.system.world.lock().envoys.values().for_each(|envoy| tracing::debug!("{envoy:?}"));
     }
 }

@@ -26,6 +26,6 @@ pub fn shrink(mut history: History, mut fails: impl FnMut(&History) -> bool) -> 
         }
     }
     let mut smaller = history.clone();
-    smaller.clusters.iter_mut().for_each(|cluster| cluster.network = 0);
+    smaller.clusters.iter_mut().for_each(|cluster| (cluster.network, cluster.hand_written) = (0, false));
     if smaller != history && fails(&smaller) { smaller } else { history }
 }

@@ -6,10 +6,20 @@ use std::process::ExitCode;
 use libtest_mimic::{Arguments, Failed, Trial};
 
 use crate::history::{Event, History};
-use crate::process::run;
-use crate::{generate, parse, read, shrink, to_yaml};
+use crate::process::{self, run};
+use crate::{fleet, generate, parse, read, shrink, to_yaml};
+
+/// Followed by the name of a scripted test, the arguments of the process that runs it.
+const SCRIPT: &str = "--script";
 
 pub fn main() -> ExitCode {
+    let arguments = Vec::from_iter(std::env::args().skip(1));
+    if let Some((_, script)) = fleet::tests().into_iter().find(|(name, _)| arguments == [SCRIPT, name]) {
+        process::exactly(0, script);
+        return ExitCode::SUCCESS;
+    }
+    let scripts =
+        fleet::tests().into_iter().map(|(name, _)| Trial::test(name.trim_start_matches("explore::"), || passes(name)));
     let tests: [(&str, fn()); 5] = [
         ("a_history_replays_exactly", a_history_replays_exactly),
         ("a_history_is_saved_whole", a_history_is_saved_whole),
@@ -26,7 +36,7 @@ pub fn main() -> ExitCode {
     let random = (0..).map(generate::history).filter(is_small).take(2).map(|it| (format!("seed-{}", it.seed), it));
     let histories =
         random.chain(saved("regressions")).map(|(name, history)| Trial::test(name, move || holds(&history)));
-    libtest_mimic::run(&Arguments::from_args(), tests.into_iter().chain(histories).collect()).exit_code()
+    libtest_mimic::run(&Arguments::from_args(), tests.into_iter().chain(histories).chain(scripts).collect()).exit_code()
 }
 
 /// The histories in a folder, by name.
@@ -36,6 +46,12 @@ fn saved(folder: &str) -> Vec<(String, History)> {
     let all = Vec::from_iter(files.map(|file| (file.file_stem().unwrap().display().to_string(), read(&file).unwrap())));
     assert!(!all.is_empty());
     all
+}
+
+fn passes(script: &str) -> Result<(), Failed> {
+    let (_folder, mut command) = process::command();
+    let output = command.args([SCRIPT, script]).output()?;
+    if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stderr).into()) }
 }
 
 fn holds(history: &History) -> Result<(), Failed> {

@@ -1,6 +1,6 @@
 //! Rejects a saved history that refers to something it does not have. Pure.
 
-use crate::history::{Event, History, PORTS, Scope, TOPOLOGIES, Target, ZONES};
+use crate::history::{Edit, Event, History, PORTS, Scope, TOPOLOGIES, Target, ZONES};
 
 /// The first error, with its step.
 pub fn validate(history: &History) -> Result<(), String> {
@@ -34,6 +34,7 @@ pub fn validate(history: &History) -> Result<(), String> {
             | Event::Source { cluster: at, .. }
             | Event::ClockStep { cluster: at, .. }
             | Event::Renew { cluster: at }
+            | Event::Edit(Edit::Address { cluster: at } | Edit::Network { cluster: at, .. })
             | Event::Suspend { at, .. }
             | Event::Backup { at }
             | Event::Restore { at }
@@ -47,9 +48,10 @@ pub fn validate(history: &History) -> Result<(), String> {
                 let port = if let Target::Port(_, it) = target { Some(port(it)) } else { None };
                 policy.iter().flat_map(|it| &it.allowed_regions).map(region).chain(port).chain([cluster(at)]).collect()
             }
-            Event::Pods { scope, .. } | Event::Envoys { scope, .. } | Event::Rehearse { scope, .. } => {
-                in_scope(&0, scope)
-            }
+            Event::Pods { scope, .. }
+            | Event::Envoys { scope, .. }
+            | Event::Rehearse { scope, .. }
+            | Event::Edit(Edit::List { scope, .. }) => in_scope(&0, scope),
             Event::Ramp { scope, restart, .. } => in_scope(&restart.map_or(0, |(at, _)| at), scope),
             Event::Undrain { at, scope, .. } => in_scope(at, scope),
             Event::Drain { at, drain } => in_scope(at, &drain.scope),
@@ -57,7 +59,15 @@ pub fn validate(history: &History) -> Result<(), String> {
             Event::Route { route, .. } => {
                 Vec::from_iter(route.map(|it| ("percentage", it.canary_percent as usize, 101)))
             }
-            Event::Leave { .. } | Event::Misbehave { .. } | Event::Heal | Event::Settle => Vec::new(),
+            Event::Limit { limit, .. } if limit.per_second == 0 => {
+                return Err(format!("step {number}: expected a limit of at least 1 call a second"));
+            }
+            Event::Latency { .. }
+            | Event::Limit { .. }
+            | Event::Leave { .. }
+            | Event::Misbehave { .. }
+            | Event::Heal
+            | Event::Settle => Vec::new(),
         };
         if let Some((what, index, count)) = references.into_iter().find(|(_, index, count)| index >= count) {
             return Err(format!("step {number}: there is no {what} {index}; expected 0 to {}", count - 1));

@@ -3,7 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
-use crate::history::{Cluster, EnvoyState, Event, Locality, PORTS, PodState, Route, SourceFault, Stop, ZONES};
+use crate::history::{
+    Call, Cluster, Edit, EnvoyState, Event, Limit, Locality, Name, PORTS, PodState, Route, SourceFault, Stop,
+};
+use crate::layout::Layout;
+use crate::pods::Response;
 use crate::system::envoy::{Forwarding, INBOUND_PORT};
 
 /// A replaced pod serves for this many more seconds, as with a `preStop` hook.
@@ -44,14 +48,27 @@ pub struct World {
     targets: BTreeMap<(usize, String), Option<u16>>,
     pub unexported: BTreeSet<(usize, String)>,
     pub routes: BTreeMap<String, Route>,
-    /// The version of each cluster's topology.
-    pub topologies: Vec<usize>,
+    /// The cluster, service and port of each ingress gateway.
+    pub ingresses: BTreeSet<(usize, String, usize)>,
+    /// The seconds that a call to an idle pod takes.
+    latency: f64,
+    pub limits: BTreeMap<String, Limit>,
+    /// The calls that each pod got in the last second, while there are limits.
+    pub loads: BTreeMap<IpAddr, f64>,
+    /// The topology with all edits.
+    pub layout: Layout,
+    /// The one that each cluster has.
+    pub files: Vec<Layout>,
     /// Each direction in which control planes' packets are dropped, and whether those of pods are too.
     pub partitions: BTreeMap<(usize, usize), bool>,
     /// By cluster and number, the replicas that are cut off from the others of their cluster.
     pub isolated: BTreeSet<(usize, usize)>,
+    /// Each direction in which one host's packets to another are dropped. `pods-cN` are a cluster's pods and Envoys.
+    pub cuts: BTreeSet<(String, String)>,
     pub full_disks: BTreeSet<(usize, usize)>,
     pub sources: BTreeMap<usize, SourceFault>,
+    /// The clusters whose exports, routes or ports have changed since their source failed.
+    pub unseen: BTreeSet<usize>,
     pub slow_links: BTreeMap<[usize; 2], u64>,
     /// By how many seconds each cluster's clocks are off.
     pub skews: BTreeMap<usize, i64>,
@@ -68,7 +85,13 @@ pub struct World {
 
 impl World {
     pub fn new(clusters: &[Cluster]) -> Self {
-        let world = Self { clusters: clusters.to_vec(), topologies: vec![0; clusters.len()], ..Self::default() };
+        let layout = Layout::new(clusters);
+        let world = Self {
+            clusters: clusters.to_vec(),
+            files: vec![layout.clone(); clusters.len()],
+            layout,
+            ..Self::default()
+        };
         let has_gateways = clusters.iter().any(|it| it.network != clusters[0].network);
         let envoy = |(number, locality): (u32, Locality)| {
             let envoy = Envoy { locality, state: EnvoyState::Running, forwarding: Forwarding::default() };
@@ -82,22 +105,13 @@ impl World {
     }
 
     pub fn locality(&self, cluster: usize, zone: usize) -> Locality {
-        Locality { region: self.clusters[cluster].region, cluster, zone: Some(zone) }
+        let of = self.clusters[cluster];
+        Locality { region: of.region, cluster, zone: Some(zone.min(of.zones() - 1)) }
     }
 
     pub fn localities(&self) -> impl Iterator<Item = Locality> {
-        (0..self.clusters.len()).flat_map(move |cluster| (0..ZONES.len()).map(move |zone| self.locality(cluster, zone)))
-    }
-
-    /// The failover targets of `region` in a version of the topology, with their weights.
-    pub fn failover(&self, version: usize, region: usize) -> Vec<(usize, u32)> {
-        let others = (1..self.regions()).map(|distance| (region + distance) % self.regions());
-        others.zip([&[70, 30][..], &[1], &[20, 80], &[]][version].iter().copied()).collect()
-    }
-
-    /// The boundary of `region` in a version of the topology.
-    pub fn boundary(version: usize, region: usize) -> usize {
-        if version.is_multiple_of(2) { region / 2 } else { region % 2 }
+        let clusters = self.clusters.iter().enumerate();
+        clusters.flat_map(move |(cluster, it)| (0..it.zones()).map(move |zone| self.locality(cluster, zone)))
     }
 
     /// The pods that the EndpointSlices of `service` list, in all clusters.
@@ -121,13 +135,19 @@ impl World {
         self.routes.get(service).copied().filter(|_| self.services.contains(&(cluster, service.to_owned())))
     }
 
+    /// The route that `call` follows. That of an ingress gateway leads past it.
+    pub fn route_of(&self, call: &Call) -> Option<Route> {
+        self.route(call.cluster, &call.service).filter(|_| call.name != Name::Ingress)
+    }
+
     pub fn share_network(&self, a: usize, b: usize) -> bool {
         self.clusters[a].network == self.clusters[b].network
     }
 
     /// The locality under which the clients in cluster `from` know `to`.
     pub fn seen_from(&self, from: usize, to: Locality) -> Locality {
-        Locality { zone: to.zone.filter(|_| self.share_network(from, to.cluster)), ..to }
+        let is_known = self.files[from].shares_network(from, to.cluster) && self.files[from].lists_zone(to);
+        Locality { zone: to.zone.filter(|_| is_known), ..to }
     }
 
     /// Whether no partition separates the pods of two clusters, or their gateways.
@@ -143,7 +163,14 @@ impl World {
     /// Whether calls can get from one cluster to the pods of another, directly or through running Envoys.
     pub fn carries(&self, from: usize, to: usize) -> bool {
         let runs = |cluster| self.envoys_of(cluster).any(|(_, envoy)| envoy.state == EnvoyState::Running);
-        self.are_connected(from, to) && (self.share_network(from, to) || (runs(from) && runs(to)))
+        let is_direct = self.share_network(from, to);
+        let is_known = |at: usize| {
+            self.files[at].lists(from)
+                && self.files[at].lists(to)
+                && self.files[at].shares_network(from, to) == is_direct
+        };
+        let can_leave = self.clusters[to].hand_written || (!self.clusters[from].hand_written && runs(from));
+        self.are_connected(from, to) && is_known(from) && (is_direct || (can_leave && runs(to) && is_known(to)))
     }
 
     pub fn envoys_of(&self, cluster: usize) -> impl Iterator<Item = (&IpAddr, &Envoy)> {
@@ -161,20 +188,37 @@ impl World {
     /// Whether all replicas of two clusters, or of one, can exchange packets.
     pub fn are_linked(&self, a: usize, b: usize) -> bool {
         let is_split = self.isolated.iter().any(|(cluster, _)| [a, b].contains(cluster));
-        !is_split && !self.partitions.contains_key(&(a, b)) && !self.partitions.contains_key(&(b, a))
+        let reaches = |from: usize, to: usize| {
+            let file = &self.files[from];
+            let has_address = from == to || file.addresses[to] == self.layout.addresses[to];
+            !self.partitions.contains_key(&(from, to)) && file.lists(to) && has_address
+        };
+        !is_split && reaches(a, b) && reaches(b, a)
     }
 
     /// The pod at `address`, if it accepts connections.
     pub fn listening(&self, address: IpAddr) -> Option<&Pod> {
         let pod = self.pods.get(&address).filter(|pod| pod.removed.is_none_or(|at| self.now < at + GRACE))?;
-        matches!(pod.state, PodState::Healthy | PodState::Failing).then_some(pod)
+        (pod.state.is_ready() && pod.state != PodState::Refusing).then_some(pod)
+    }
+
+    /// How the pod at `address` answers, if it accepts connections.
+    pub fn response(&self, address: IpAddr) -> Option<Response> {
+        let (pod, load) = (self.listening(address)?, self.loads.get(&address).copied().unwrap_or(0.0));
+        Some(Response::of(pod.state, self.latency, self.limits.get(&pod.service).copied(), load))
+    }
+
+    /// Whether the clusters' topologies differ, or lack something.
+    pub fn has_wrong_topology(&self) -> bool {
+        !self.layout.omitted.is_empty() || self.files.iter().any(|file| *file != self.layout)
     }
 
     pub fn has_faults(&self) -> bool {
         let Self { partitions, slow_links, skews, isolated, full_disks, sources, .. } = self;
         partitions.len() + slow_links.len() + skews.len() + isolated.len() + full_disks.len() + sources.len() > 0
             || self.envoys.values().any(|envoy| envoy.state != EnvoyState::Running)
-            || self.topologies.iter().any(|version| *version != self.topologies[0])
+            || self.has_wrong_topology()
+            || !self.limits.is_empty()
             || self
                 .pods
                 .values()
@@ -182,6 +226,13 @@ impl World {
     }
 
     pub fn apply(&mut self, event: &Event) {
+        let is_changed = |at: &&usize| match event {
+            Event::Export { cluster, .. } | Event::Port { cluster, .. } | Event::Delete { cluster, .. } => {
+                cluster == *at
+            }
+            _ => matches!(event, Event::Route { .. }),
+        };
+        self.unseen.extend(self.sources.keys().filter(is_changed));
         match event.clone() {
             Event::Scale { service, cluster, pods } => {
                 self.services.insert((cluster, service.clone()));
@@ -232,7 +283,20 @@ impl World {
                 self.routes.insert(service, route);
             }
             Event::Route { service, .. } => _ = self.routes.remove(&service),
-            Event::Topology { cluster, version } => self.topologies[cluster] = version,
+            Event::Call { call, .. } if call.name == Name::Ingress => {
+                self.ingresses.insert((call.cluster, call.service, call.port));
+            }
+            Event::Latency { milliseconds } => self.latency = f64::from(milliseconds) / 1000.0,
+            Event::Limit { service, limit } => _ = self.limits.insert(service, limit),
+            Event::Edit(Edit::Network { .. }) if self.envoys.is_empty() => {}
+            Event::Edit(edit) => {
+                self.layout.edit(edit, &self.clusters);
+                self.clusters.iter_mut().zip(&self.layout.networks).for_each(|(it, network)| it.network = *network);
+            }
+            Event::Topology { cluster, version } => {
+                self.layout.version = version;
+                self.files[cluster] = self.layout.copy_for(cluster);
+            }
             Event::Partition { from, to, one_way, pods } => {
                 self.partitions.insert((from, to), pods);
                 self.partitions.extend((!one_way).then_some(((to, from), pods)));
@@ -254,7 +318,9 @@ impl World {
             Event::Heal => {
                 self.pods.values_mut().for_each(|pod| pod.state = PodState::Healthy);
                 self.envoys.values_mut().for_each(|envoy| envoy.state = EnvoyState::Running);
-                self.topologies = vec![self.topologies[0]; self.clusters.len()];
+                (self.layout.version, self.layout.omitted) = (self.files[0].version, BTreeSet::new());
+                self.files.fill(self.layout.clone());
+                (self.limits, self.unseen) = Default::default();
                 (self.partitions, self.slow_links, self.skews) = Default::default();
                 (self.isolated, self.full_disks, self.sources) = Default::default();
             }
@@ -276,12 +342,12 @@ impl World {
     }
 
     fn per_zone(&self, service: &str, cluster: usize) -> usize {
-        self.listed(service).filter(|(_, pod)| pod.locality.cluster == cluster).count() / ZONES.len()
+        self.listed(service).filter(|(_, pod)| pod.locality.cluster == cluster).count() / self.clusters[cluster].zones()
     }
 
     /// New pods get `state`.
     fn scale(&mut self, service: &str, cluster: usize, pods: usize, state: PodState) {
-        for zone in 0..ZONES.len() {
+        for zone in 0..self.clusters[cluster].zones() {
             let locality = self.locality(cluster, zone);
             let here = self.listed(service).filter(|(_, pod)| pod.locality == locality);
             let here: Vec<IpAddr> = here.map(|(address, _)| *address).collect();

@@ -5,9 +5,9 @@ use std::net::IpAddr;
 use super::report::Limit::{AfterLastEvent, From, Lasting};
 use super::report::{Excuse, Invariant, Report};
 use super::rules::Rules;
-use crate::history::{EnvoyState, Locality, Name, PodState, canary_of, split};
+use crate::history::{EnvoyState, Locality, Name, PodState, SourceFault, canary_of, split};
 use crate::system::System;
-use crate::system::balancer::{Flow, flows};
+use crate::system::balancer::{Flow, flows, success};
 use crate::system::client::Client;
 use crate::system::replica::Shown;
 use crate::system::resources::{Backend, Group};
@@ -15,15 +15,17 @@ use crate::world::{Pod, World};
 
 /// Path health may spend a few calls on tests of a faulty path.
 const TOLERANCE: f64 = 0.03;
+/// The seconds in which the steps of path health must leave a partial fault.
+const STEPS: u64 = 90;
 
 /// A client without a control plane fails over by itself to the `standbys` that it had, if they work.
 pub fn check_standbys(world: &World, client: &Client, standbys: &[IpAddr], report: &mut Report) {
-    let (from, backends) = (client.call.cluster, client.backends.borrow());
+    let (from, backends) = (client.call.cluster, client.state.backends.borrow());
     let works = |address: &&IpAddr| {
         world.listening(**address).is_some_and(|pod| world.reaches_pods(from, pod.locality.cluster))
     };
     let Some(standby) = standbys.iter().find(works) else { return };
-    let flows = flows(world, from, &backends);
+    let flows = flows(world, &client.call, &backends);
     report.exercise(Invariant::Standbys, flows.iter().all(|flow| flow.group.priority > 0));
     if flows.is_empty() {
         let detail = format!("it has no control plane and no connection, though {standby} works");
@@ -38,15 +40,17 @@ pub struct Caller<'a> {
     pub client: &'a Client,
     pub backends: &'a [Backend],
     pub rules: Rules<'a>,
+    /// Whether the voters have lost all policy, while another cluster still reports some.
+    pub lacks_policy: bool,
 }
 
 impl Caller<'_> {
     pub fn flows(&self) -> Vec<Flow<'_>> {
-        flows(self.world, self.client.call.cluster, self.backends)
+        flows(self.world, &self.client.call, self.backends)
     }
 
     pub fn success(&self) -> f64 {
-        self.flows().iter().map(|flow| flow.share * flow.success).sum()
+        success(&self.flows())
     }
 
     fn subject(&self) -> String {
@@ -67,6 +71,16 @@ impl Caller<'_> {
         hears && !self.world.sources.contains_key(&cluster)
     }
 
+    /// Whether it knows where the client's calls may go, even if it does not know its own pods.
+    fn knows_call(&self) -> bool {
+        let call = &self.client.call;
+        let is_routed = call.name == Name::Ingress || self.world.routes.contains_key(&call.service);
+        self.world.sources.get(&call.cluster).is_none_or(|fault| {
+            !self.world.unseen.contains(&call.cluster)
+                && !(is_routed && (*fault == SourceFault::Empty || call.name == Name::Ingress))
+        })
+    }
+
     fn is_exported(&self, cluster: usize) -> bool {
         !self.world.unexported.contains(&(cluster, split(&self.client.call.service).1.to_owned()))
     }
@@ -74,10 +88,16 @@ impl Caller<'_> {
     /// The fraction of calls that a route gives to a canary which may fail them: a broken canary stays visible.
     fn broken_canary(&self) -> f64 {
         let (call, canary) = (&self.client.call, canary_of(&self.client.call.service));
-        let Some(route) = self.world.route(call.cluster, &call.service) else { return 0.0 };
+        let Some(route) = self.world.route_of(call) else { return 0.0 };
         let pods = Vec::from_iter(self.world.listed(&canary).map(|(_, pod)| pod));
         let runs_here = pods.iter().any(|pod| pod.locality.cluster == call.cluster && pod.state == PodState::Healthy);
-        let hides_fault = pods.iter().any(|pod| matches!(pod.state, PodState::Failing | PodState::Refusing));
+        // It leaves a zone in which the stable backend fails every call too.
+        let is_shared = |pod: &Pod| {
+            let mut stable = self.world.started(&call.service).filter(|it| it.locality == pod.locality).peekable();
+            pod.state == PodState::Failing && stable.peek().is_some() && stable.all(|it| it.state == pod.state)
+        };
+        let hides_fault =
+            pods.iter().any(|pod| pod.state.is_ready() && pod.state != PodState::Healthy && !is_shared(pod));
         let stays = self.flows().iter().any(|flow| flow.group.locality.cluster == call.cluster);
         if hides_fault || !self.has_canary() || (stays && !runs_here) {
             f64::from(route.canary_percent) / 100.0
@@ -89,12 +109,17 @@ impl Caller<'_> {
     /// Whether all pods in `to` work, and the client may call them and reaches them.
     fn is_usable(&self, to: Locality) -> bool {
         let (own, call) = (self.client.locality, &self.client.call);
-        let is_routed = self.world.route(call.cluster, &call.service).is_some();
-        let is_allowed = if is_routed { self.rules.allows_backend(to) } else { self.rules.allows(to) };
+        let route = self.world.route_of(call);
+        // A hand-written gateway has routes for the first port, and for the Service's own names with its namespace.
+        let is_admitted = self.world.share_network(own.cluster, to.cluster)
+            || !self.world.clusters[to.cluster].hand_written
+            || (call.port == 0 && call.name != Name::Short && route.is_none_or(|it| !it.primary));
+        let is_allowed = if route.is_some() { self.rules.allows_backend(to) } else { self.rules.allows(to) };
         // A service that is not exported stays in its cluster, and is not offered to others.
         let is_offered = to.cluster == own.cluster || (self.is_exported(to.cluster) && self.is_exported(own.cluster));
         is_allowed
             && is_offered
+            && is_admitted
             && self.has_port(to.cluster)
             && self.is_sound(to)
             && self.world.carries(own.cluster, to.cluster)
@@ -106,42 +131,48 @@ impl Caller<'_> {
 
     fn is_sound(&self, to: Locality) -> bool {
         let mut there = self.world.started(&self.client.call.service).filter(|pod| pod.locality == to).peekable();
-        there.peek().is_some() && there.all(|pod| pod.state == PodState::Healthy)
+        let limit = self.world.limits.get(&self.client.call.service).map(|limit| f64::from(limit.per_second));
+        there.peek().is_some() && there.all(|pod| pod.state == PodState::Healthy) && self.fits(to, limit)
     }
 
     /// Whether `to` is in the client's region, or in one of its named failover targets.
     fn is_near(&self, to: Locality) -> bool {
         let own = self.client.locality;
-        let targets = self.world.failover(self.world.topologies[own.cluster], own.region);
+        let targets = self.world.files[own.cluster].failover(own.region, self.world.regions());
         to.region == own.region || targets.iter().any(|(region, _)| *region == to.region)
     }
 
-    /// Whether the configured capacity of `to` leaves room for all calls to the service, at the default target utilization.
+    /// Whether the configured capacity of `to` leaves room for all calls to the service.
     fn has_room(&self, to: Locality) -> bool {
+        self.fits(to, self.rules.capacity())
+    }
+
+    /// Whether the pods in `to` could take all calls to the service at the default target utilization, if `each` is their limit.
+    fn fits(&self, to: Locality, each: Option<f64>) -> bool {
         let service = &self.client.call.service;
         let demand: u32 =
             self.system.clients.values().filter(|it| it.call.service == *service).map(|it| it.rate.get()).sum();
         let pods = self.world.started(service).filter(|pod| pod.locality == to).count() as f64;
-        self.rules.field("capacity")["requestsPerSecond"]
-            .as_f64()
-            .is_none_or(|each| 0.8 * each * pods >= f64::from(demand))
+        each.is_none_or(|each| 0.8 * each * pods >= f64::from(demand))
     }
 
     /// Why Portolan is not expected to move calls to the usable locality `to`, away from where they fail.
     fn excuse(&self, to: Locality) -> Option<Excuse> {
         let own = self.client.call.cluster;
-        if !self.knows(own) || !self.knows(to.cluster) {
+        if !self.knows_call() || !self.knows(to.cluster) {
             return Some(Excuse::NoKnowledge);
+        } else if self.lacks_policy && to.cluster != own {
+            return Some(Excuse::LostWrites);
         }
         // The safeguards are those of path health, which alone can leave pods that are ready.
-        let failing = Vec::from_iter(self.flows().into_iter().filter(|flow| flow.success < 1.0));
+        let failing = Vec::from_iter(self.flows().into_iter().filter(|flow| flow.response.success < 1.0));
         // Behind a gateway, that cluster's own path health chooses among its zones.
         let deciding = [own, if self.world.share_network(own, to.cluster) { own } else { to.cluster }];
         let safeguards = [
             (Excuse::Suspension, deciding.iter().any(|cluster| self.rules.is_suspended(*cluster))),
             (Excuse::Drain, deciding.iter().any(|cluster| self.rules.is_drained(*cluster, to))),
             (Excuse::Capacity, !self.has_room(to)),
-            (Excuse::FailoverTargets, !self.is_near(to) && failing.iter().any(|flow| flow.success > 0.1)),
+            (Excuse::FailoverTargets, !self.is_near(to) && failing.iter().any(|flow| flow.response.success > 0.1)),
         ];
         safeguards.into_iter().find(|(_, applies)| *applies && !failing.is_empty()).map(|(excuse, _)| excuse)
     }
@@ -158,12 +189,14 @@ impl Caller<'_> {
             (self.is_usable(to), self.knows(to.cluster), self.is_near(to), self.has_room(to), drained)
         }));
         let envoys = Vec::from_iter(world.envoys.values().map(|envoy| envoy.state));
-        let paths = Vec::from_iter(
-            (0..world.clusters.len()).map(|to| (world.are_connected(call.cluster, to), self.is_exported(to))),
-        );
-        let route = (world.route(call.cluster, &call.service), self.has_canary());
-        let client = (self.client.rate.get() > 0, self.client.replica.get());
-        format!("{:?}", (pods, localities, envoys, paths, route, client, self.rules.levels))
+        let paths =
+            Vec::from_iter((0..world.clusters.len()).map(|to| {
+                (world.are_connected(call.cluster, to), self.is_exported(to), world.carries(call.cluster, to))
+            }));
+        let route = (world.route_of(call), self.has_canary(), self.knows_call(), self.lacks_policy);
+        let topology = (&world.files[call.cluster], &world.layout.networks, world.limits.get(&call.service));
+        let client = (self.client.rate.get() > 0, self.client.state.replica.get());
+        format!("{:?}", (pods, localities, envoys, paths, route, topology, client, self.rules.levels))
     }
 
     fn has_canary(&self) -> bool {
@@ -180,7 +213,7 @@ impl Caller<'_> {
                 && self.knows(to.cluster)
                 && !self.rules.is_drained(own, to)
         };
-        let is_plain = call.name != Name::Pod && self.world.route(own, &call.service).is_none();
+        let is_plain = call.name != Name::Pod && self.world.route_of(call).is_none() && !self.lacks_policy;
         let pods = self.world.listed(&call.service).filter(|(_, pod)| pod.state == PodState::Healthy);
         pods.filter(|(_, pod)| is_plain && is_standby(pod.locality)).map(|(address, _)| *address).collect()
     }
@@ -190,7 +223,7 @@ impl Caller<'_> {
         let call = &self.client.call;
         let named = self.world.listed(&call.service).find(|(_, pod)| pod.locality.cluster == call.cluster);
         let works = named.is_some_and(|(_, pod)| pod.state == PodState::Healthy && self.rules.allows(pod.locality));
-        let works = works && self.has_port(call.cluster);
+        let works = works && self.has_port(call.cluster) && !self.world.limits.contains_key(&call.service);
         let strays =
             self.destinations().flat_map(|group| &group.healthy).any(|it| named.is_none_or(|pod| it.ip() != *pod.0));
         let is_wrong = strays || (works && self.success() < 1.0 - TOLERANCE);
@@ -212,14 +245,40 @@ impl Caller<'_> {
         if failed <= TOLERANCE {
             return;
         }
-        match excuse.or((failed <= self.broken_canary() + TOLERANCE).then_some(Excuse::BrokenCanary)) {
-            Some(excuse) => _ = report.excuse(excuse, true),
-            None => {
-                let detail =
-                    format!("{:.0}% of its calls fail, though {usable} works; {}", 100.0 * failed, self.describe());
-                report.find(Invariant::CallsSucceed, self.subject(), From(deadline), detail);
-            }
+        let allowed = self.broken_canary() + TOLERANCE;
+        let is_partial = self.outage() <= allowed && !self.is_overload_foreseen();
+        let is_observed = is_partial && *self.rules.field("pathHealth") != "Enforce";
+        let excuse =
+            excuse.or((failed <= allowed).then_some(Excuse::BrokenCanary)).or(is_observed.then_some(Excuse::Observed));
+        if let Some(excuse) = excuse {
+            report.excuse(excuse, true);
+            return;
         }
+        report.excuse(Excuse::Steps, is_partial && self.world.now >= deadline);
+        let (subject, limit) = match is_partial {
+            true => (format!("{}, in part", self.subject()), AfterLastEvent(STEPS)),
+            false => (self.subject(), From(deadline)),
+        };
+        let detail = format!("{:.0}% of its calls fail, though {usable} works; {}", 100.0 * failed, self.describe());
+        report.find(Invariant::CallsSucceed, subject, limit, detail);
+    }
+
+    /// The fraction of calls that finds no connection, or takes a path that fails nearly all.
+    fn outage(&self) -> f64 {
+        1.0 - self.flows().iter().map(|flow| flow.share - flow.outage()).sum::<f64>()
+    }
+
+    /// Whether calls fail only for a limit that the policy of all the service's clients states as its capacity.
+    fn is_overload_foreseen(&self) -> bool {
+        let call = &self.client.call;
+        let limit = self.world.limits.get(&call.service).map(|limit| f64::from(limit.per_second));
+        let mut clients = self.system.clients.values().filter(|it| it.call.service == call.service);
+        self.rules.capacity().zip(limit).is_some_and(|(capacity, limit)| capacity <= limit)
+            && self.world.route_of(call).is_none()
+            && self.world.started(&call.service).all(|pod| matches!(pod.state, PodState::Healthy | PodState::Unready))
+            && clients.all(|it| {
+                it.call.port == call.port && it.call.name.is_federated() && it.behaves() && self.knows(it.call.cluster)
+            })
     }
 
     /// The localities that the client may call. Standbys count, because a client uses them without asking.
@@ -273,19 +332,20 @@ impl Caller<'_> {
     /// Envoy of the client's cluster, and stands for such a pod.
     pub fn check_endpoints(&self, report: &mut Report) {
         let groups = self.backends.iter().flat_map(|backend| &backend.groups);
-        for group in groups.filter(|group| self.knows(group.locality.cluster)) {
-            let is_offered =
-                group.locality.cluster == self.client.call.cluster || self.is_exported(group.locality.cluster);
+        let (own, file) = (self.client.call.cluster, &self.world.files[self.client.call.cluster]);
+        for group in groups.filter(|group| self.knows(group.locality.cluster) || !file.lists(group.locality.cluster)) {
+            let to = group.locality.cluster;
+            let is_offered = to == own || (self.is_exported(to) && file.lists(to));
             let is_ready = |pod: &Pod| {
-                let locality = self.world.seen_from(self.client.call.cluster, pod.locality);
+                let locality = self.world.seen_from(own, self.world.seen_from(pod.locality.cluster, pod.locality));
                 pod.removed.is_none() && pod.state.is_ready() && locality == group.locality && is_offered
             };
             for address in &group.healthy {
                 let is_current = match self.world.envoys.get(&address.ip()) {
                     Some(envoy) => {
                         let of = envoy.locality.cluster;
-                        let is_own = of == self.client.call.cluster;
-                        (is_own || report.excuse(Excuse::LostGatewayState, self.assumes_gateway(of)))
+                        let is_meant = of == own || self.world.clusters[of].hand_written;
+                        (is_meant || report.excuse(Excuse::LostGatewayState, self.assumes_gateway(of)))
                             && self.own_pods().any(|(_, pod)| is_ready(pod))
                     }
                     None => {
@@ -306,7 +366,7 @@ impl Caller<'_> {
     pub fn is_home(&self, report: &mut Report) -> Option<bool> {
         let (own, call) = (self.client.locality, &self.client.call);
         let has_pods = |service: &str| self.world.started(service).any(|pod| pod.locality == own);
-        let route = self.world.route(call.cluster, &call.service);
+        let route = self.world.route_of(call);
         let prefers_zone = self.rules.field("locality")["preference"].as_str().is_none_or(|it| it == "Zone");
         // In a zone that is seen for the first time or has just shrunk, starting pods cannot be told from failed ones.
         let counts_as_failed = |address| {
@@ -325,16 +385,12 @@ impl Caller<'_> {
             })
             && self.rules.allows(own)
             && !self.rules.is_drained(own.cluster, own)
+            && self.has_room(own)
             && prefers_zone;
         let home: f64 = self.flows().iter().filter(|flow| flow.group.locality == own).map(|flow| flow.share).sum();
         let is_home = home > 1.0 - TOLERANCE;
-        let excuses =
-            [(Excuse::StartingPods, looks_failed), (Excuse::PastSpill, !self.rules.field("capacity").is_null())];
-        let is_excused = excuses.into_iter().any(|(excuse, applies)| {
-            report.excuse(excuse, applies && belongs && !is_home);
-            applies
-        });
-        (belongs && !is_excused).then_some(is_home)
+        report.excuse(Excuse::StartingPods, looks_failed && belongs && !is_home);
+        (belongs && !looks_failed).then_some(is_home)
     }
 
     /// `was_home`: it has been home since the last event that may move it.

@@ -78,11 +78,14 @@ impl Oracle {
         let replicas: Replicas = system.all_replicas().filter_map(shown).collect();
         for client in system.clients.values() {
             let serving = system.serving(client).and_then(|it| replicas.get(&(it.net.cluster, it.number)));
-            let (backends, past) = (client.backends.borrow(), self.clients.entry(client.host.clone()).or_default());
+            let (backends, past) =
+                (client.state.backends.borrow(), self.clients.entry(client.net.host.clone()).or_default());
             match serving.filter(|_| client.behaves()) {
                 Some(shown) => {
                     let rules = Rules::new(&world, &client.call, shown);
-                    let caller = Caller { system, world: &world, client, backends: &backends, rules };
+                    let lacks_policy =
+                        self.ledger.is_none() && shown.revision() == 0 && replicas.values().any(|it| it.revision() > 0);
+                    let caller = Caller { system, world: &world, client, backends: &backends, rules, lacks_policy };
                     self.check_restrictions(&caller, shown, &replicas);
                     self.check_calls(&caller, has_faults);
                 }
@@ -102,7 +105,7 @@ impl Oracle {
     }
 
     fn check_restrictions(&mut self, caller: &Caller<'_>, shown: &Rc<Shown>, replicas: &Replicas) {
-        let followed = &mut self.clients.entry(caller.client.host.clone()).or_default().followed;
+        let followed = &mut self.clients.entry(caller.client.net.host.clone()).or_default().followed;
         followed.take_if(|_| self.ledger.is_none());
         let (follows, newest) =
             (caller.check_restrictions(&mut self.report), replicas.values().max_by_key(|it| it.revision()));
@@ -114,7 +117,7 @@ impl Oracle {
     }
 
     fn check_calls(&mut self, caller: &Caller<'_>, has_faults: bool) {
-        let (past, report) = (self.clients.entry(caller.client.host.clone()).or_default(), &mut self.report);
+        let (past, report) = (self.clients.entry(caller.client.net.host.clone()).or_default(), &mut self.report);
         let (now, situation) = (caller.world.now, caller.situation());
         if situation != past.situation {
             (past.situation, past.changed_at) = (situation, now);

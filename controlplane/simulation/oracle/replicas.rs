@@ -1,6 +1,7 @@
 //! The invariants about what replicas show to operators.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::rc::Rc;
 
 use serde_json::Value;
@@ -10,7 +11,7 @@ use super::report::{Excuse, Invariant, Report};
 use super::rules::{covers, list};
 use crate::history::{Call, Name, PORTS};
 use crate::system::System;
-use crate::system::balancer::{Flow, flows};
+use crate::system::balancer::{Flow, flows, success};
 use crate::system::client::Client;
 use crate::system::replica::{Replica, Shown};
 use crate::world::World;
@@ -40,7 +41,7 @@ impl Observed<'_> {
     }
 
     fn succeeds(&self, client: &Client) -> bool {
-        flows(self.world, client.call.cluster, &client.backends.borrow()).iter().any(|it| it.share * it.success > 0.0)
+        success(&flows(self.world, &client.call, &client.state.backends.borrow())) > 0.0
     }
 
     /// Every replica names each port and name all of whose calls from a cluster fail.
@@ -88,17 +89,21 @@ impl Observed<'_> {
                 |it: &Value| it["type"] == "Drained" && it["status"] == "True" && it["reason"] != "Partial";
             let is_drained = list(&drain["status"]["conditions"]).iter().any(is_drained);
             report.exercise(Invariant::Drained, is_drained);
-            for client in self.calling() {
+            for client in self.system.clients.values().filter(|it| self.world.files[at.0].lists(it.call.cluster)) {
                 let has_failed =
                     |it: &Value| it["name"] == format!("c{}", client.call.cluster) && it["state"] == "failed";
-                let backends = client.backends.borrow();
-                let flows = flows(self.world, client.call.cluster, &backends);
-                let landings = flows.iter().flat_map(Flow::landings);
-                let inside = landings.filter(|(to, _)| covers(&drain["spec"], &client.call.service, *to));
+                let backends = client.state.backends.borrow();
+                let is_inside =
+                    |pod: &IpAddr| covers(&drain["spec"], &client.call.service, self.world.pods[pod].locality);
+                let flows = flows(self.world, &client.call, &backends);
+                let inside = flows.iter().flat_map(Flow::landings).filter(|(pod, _)| is_inside(pod));
                 let rate = f64::from(client.rate.get()) * inside.map(|(_, share)| share).sum::<f64>();
+                let streams = client.state.streams.borrow().iter().filter(|(pod, ..)| is_inside(pod)).count();
+                let is_called = rate >= 1.0 || streams > 0;
                 let is_full = drain["spec"]["percent"].as_u64().is_none_or(|percent| percent == 100);
-                report.needs_reading |= rate >= 1.0 && (is_drained || (is_full && drain["status"]["phase"] != "Ended"));
-                let is_false = is_drained && rate >= 1.0;
+                report.needs_reading |=
+                    is_called && (is_drained || (is_full && streams == 0 && drain["status"]["phase"] != "Ended"));
+                let is_false = is_drained && is_called;
                 if is_false
                     && !report.excuse(Excuse::NoKnowledge, list(&shown.status["clusters"]).iter().any(has_failed))
                 {
@@ -108,7 +113,7 @@ impl Observed<'_> {
                         Invariant::Drained,
                         subject,
                         Lasting(6),
-                        format!("{rate:.0} calls a second land there"),
+                        format!("{rate:.0} calls a second land there, and {streams} streams are open"),
                     );
                 }
             }

@@ -38,8 +38,9 @@ pub enum Excuse {
     Drain,
     Capacity,
     FailoverTargets,
-    PastSpill,
-    WorstCaseOnly,
+    Observed,
+    Steps,
+    WorstName,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use crate::history::{Call, Locality, PORTS, split};
+use crate::layout::Layout;
 use crate::system::replica::Shown;
 use crate::world::World;
 
@@ -14,7 +15,7 @@ pub fn list(value: &Value) -> &[Value] {
 pub struct Rules<'a> {
     call: &'a Call,
     client: Locality,
-    topology: usize,
+    layout: Layout,
     shown: &'a Shown,
     /// The `spec` of the port's, the Service's and the Namespace's policy, in that order.
     pub levels: [&'a Value; 3],
@@ -33,13 +34,18 @@ impl<'a> Rules<'a> {
         };
         let port = Some(PORTS[call.port].0);
         let levels = [spec("Service", name, port), spec("Service", name, None), spec("Namespace", namespace, None)];
-        let (client, topology) = (world.locality(call.cluster, call.zone), world.topologies[call.cluster]);
-        Self { call, client, topology, shown, levels }
+        let (client, layout) = (world.locality(call.cluster, call.zone), world.files[call.cluster].clone());
+        Self { call, client, layout, shown, levels }
     }
 
     /// A top-level field, from the most specific policy that sets it.
     pub fn field(&self, name: &str) -> &'a Value {
         self.levels.iter().map(|spec| &spec[name]).find(|value| !value.is_null()).unwrap_or(&Value::Null)
+    }
+
+    /// The configured calls a second for each pod.
+    pub fn capacity(&self) -> Option<f64> {
+        self.field("capacity")["requestsPerSecond"].as_f64()
     }
 
     pub fn is_restricted(&self) -> bool {
@@ -51,7 +57,7 @@ impl<'a> Rules<'a> {
         let is_within = |spec: &&Value| match spec["stayWithin"].as_str() {
             Some("Cluster") => to.cluster == self.client.cluster,
             Some("Region") => to.region == self.client.region,
-            Some(_) => World::boundary(self.topology, to.region) == World::boundary(self.topology, self.client.region),
+            Some(_) => self.layout.boundary(to.region) == self.layout.boundary(self.client.region),
             None => true,
         };
         (self.call.name.is_federated() || to.cluster == self.client.cluster)

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 use super::resources::{Backend, Group};
-use crate::history::{EnvoyState, Locality, PodState};
-use crate::world::World;
+use crate::history::{Call, EnvoyState, Locality, PORTS};
+use crate::pods::Response;
+use crate::world::{Envoy, World};
 
 pub type Shares = BTreeMap<Locality, f64>;
 
@@ -15,81 +16,146 @@ pub struct Flow<'a> {
     pub group: &'a Group,
     /// The fraction of all the client's calls.
     pub share: f64,
-    /// The fraction of these that succeeds.
-    pub success: f64,
-    /// The fraction of these whose packets vanish.
-    pub lost: f64,
+    pub response: Response,
+    /// The pods that get these calls directly, in equal parts.
+    pub pods: Vec<IpAddr>,
     /// For a cluster on another network, where each of its Envoys sends them. The shares are fractions of this flow.
     pub onward: Vec<(IpAddr, Flow<'a>)>,
 }
 
 impl Flow<'_> {
-    /// The zones whose pods get its calls, each with its fraction of all the client's calls.
-    pub fn landings(&self) -> impl Iterator<Item = (Locality, f64)> {
-        let own = self.group.locality.zone.map(|_| (self.group.locality, 1.0 - self.lost));
-        let onward = self.onward.iter().map(|(_, hop)| (hop.group.locality, hop.share));
-        own.into_iter().chain(onward).map(|(locality, share)| (locality, self.share * share))
+    /// The pods that get its calls, each with its fraction of all the client's calls.
+    pub fn landings(&self) -> Vec<(IpAddr, f64)> {
+        let own = self.pods.iter().map(|pod| (*pod, 1.0 / self.pods.len() as f64));
+        let onward = self.onward.iter().flat_map(|(_, hop)| hop.landings());
+        own.chain(onward).map(|(pod, share)| (pod, self.share * share)).collect()
+    }
+
+    /// The fraction of all the client's calls that fails on a path which fails at least nine in ten.
+    pub fn outage(&self) -> f64 {
+        let Response { success, .. } = self.response;
+        let stopped = 1.0 - self.onward.iter().map(|(_, hop)| hop.share - hop.outage()).sum::<f64>();
+        self.share
+            * if success <= 0.1 {
+                1.0 - success
+            } else if self.onward.is_empty() {
+                0.0
+            } else {
+                stopped
+            }
     }
 }
 
 /// A client uses the first priority in which it can connect. Where packets vanish, it does not notice: it keeps its
 /// connections, and its calls fail at their deadline.
-pub fn flows<'a>(world: &'a World, cluster: usize, backends: &'a [Backend]) -> Vec<Flow<'a>> {
-    let mut flows = Vec::new();
-    for backend in backends {
-        let usable = backend.groups.iter().filter(|group| group.weight > 0.0).filter_map(|group| {
-            let flow = Flow { backend, group, share: 0.0, success: 0.0, lost: 0.0, onward: Vec::new() };
-            if group.locality.zone.is_some() { to_pods(world, cluster, flow) } else { to_envoys(world, flow) }
-        });
-        let mut usable = Vec::from_iter(usable);
-        let first = usable.iter().map(|flow| flow.group.priority).min();
-        usable.retain(|flow| Some(flow.group.priority) == first);
-        let sum: f64 = usable.iter().map(|flow| flow.group.weight).sum();
-        flows.extend(usable.into_iter().map(|flow| Flow { share: backend.share * flow.group.weight / sum, ..flow }));
-    }
-    flows
+pub fn flows<'a>(world: &'a World, call: &Call, backends: &'a [Backend]) -> Vec<Flow<'a>> {
+    Hop { world, call, cluster: call.cluster }.flows(backends)
 }
 
-/// `None` if the client has no connection.
-fn to_pods<'a>(world: &World, cluster: usize, flow: Flow<'a>) -> Option<Flow<'a>> {
-    let group = flow.group;
-    if !world.reaches_pods(cluster, group.locality.cluster) {
-        return (!group.healthy.is_empty()).then_some(Flow { lost: 1.0, ..flow });
-    }
-    let pods = Vec::from_iter(group.healthy.iter().filter_map(|address| world.listening(address.ip())));
-    let working = pods.iter().filter(|pod| pod.state == PodState::Healthy).count();
-    (!pods.is_empty()).then(|| Flow { success: working as f64 / pods.len() as f64, ..flow })
+/// The fraction of calls that succeeds at the first attempt.
+pub fn success(flows: &[Flow<'_>]) -> f64 {
+    flows.iter().map(|flow| flow.share * flow.response.success).sum()
 }
 
-/// The first Envoy accepts the connection, and fails the calls that it cannot pass on.
-fn to_envoys<'a>(world: &'a World, mut flow: Flow<'a>) -> Option<Flow<'a>> {
-    let connect = |address: &SocketAddr| {
-        let envoy = &world.envoys[&address.ip()];
-        let destination = envoy.forwarding.outbound.get(&address.port());
-        (destination.is_some() || envoy.state == EnvoyState::Silent).then_some((envoy, destination))
-    };
-    let connected = Vec::from_iter(flow.group.healthy.iter().filter_map(connect));
-    let part = 1.0 / connected.len() as f64;
-    for (envoy, destination) in &connected {
-        let Some((to, name)) = destination.filter(|_| envoy.state == EnvoyState::Running) else {
-            flow.lost += part;
-            continue;
+/// The mean number of attempts of a call.
+pub fn attempts(flows: &[Flow<'_>]) -> f64 {
+    let (failed, retries) = (1.0 - success(flows), flows.first().map_or(0, |flow| flow.backend.retries));
+    (0..=retries).map(|retry| failed.powi(retry.cast_signed())).sum()
+}
+
+/// A client or Envoy in `cluster` that passes a call on.
+#[derive(Clone, Copy)]
+struct Hop<'a, 'c> {
+    world: &'a World,
+    call: &'c Call,
+    cluster: usize,
+}
+
+impl<'a> Hop<'a, '_> {
+    fn deadline(self) -> f64 {
+        f64::from(self.call.deadline.unwrap_or(1000)) / 1000.0
+    }
+
+    fn flows(self, backends: &'a [Backend]) -> Vec<Flow<'a>> {
+        let mut flows = Vec::new();
+        for backend in backends {
+            let usable = backend.groups.iter().filter(|group| group.weight > 0.0).filter_map(|group| {
+                let (response, pods, onward) = Default::default();
+                let flow = Flow { backend, group, share: 0.0, response, pods, onward };
+                if self.world.envoys.contains_key(&group.healthy.first()?.ip()) {
+                    self.call_envoys(flow)
+                } else {
+                    self.call_pods(flow)
+                }
+            });
+            let mut usable = Vec::from_iter(usable);
+            let first = usable.iter().map(|flow| flow.group.priority).min();
+            usable.retain(|flow| Some(flow.group.priority) == first);
+            let sum: f64 = usable.iter().map(|flow| flow.group.weight).sum();
+            flows
+                .extend(usable.into_iter().map(|flow| Flow { share: backend.share * flow.group.weight / sum, ..flow }));
+        }
+        flows
+    }
+
+    /// `None` if the client has no connection.
+    fn call_pods(self, flow: Flow<'a>) -> Option<Flow<'a>> {
+        if !self.world.reaches_pods(self.cluster, flow.group.locality.cluster) {
+            return Some(Flow { response: Response { latency: self.deadline(), ..flow.response }, ..flow });
+        }
+        let answer = |to: &SocketAddr| Some((to.ip(), self.world.response(to.ip())?.within(self.deadline())));
+        let (pods, responses): (Vec<_>, Vec<_>) = flow.group.healthy.iter().filter_map(answer).unzip();
+        (!pods.is_empty()).then(|| Flow { response: Response::mean(&responses), pods, ..flow })
+    }
+
+    /// The first Envoy accepts the connection, and fails the calls that it cannot pass on.
+    fn call_envoys(self, mut flow: Flow<'a>) -> Option<Flow<'a>> {
+        let connect = |address: &SocketAddr| {
+            let envoy = &self.world.envoys[&address.ip()];
+            let is_silent =
+                envoy.state == EnvoyState::Silent || !self.world.are_connected(self.cluster, envoy.locality.cluster);
+            (is_silent || envoy.forwarding.listening.contains(&address.port())).then_some((*address, envoy, is_silent))
         };
-        // A port that leads to another service or cluster is of no use to the caller.
-        let is_meant = *to == flow.group.locality.cluster && flow.backend.cluster.contains(name.split(':').next()?);
-        let peers = Vec::from_iter(world.peers_of(envoy, *to).filter(|_| is_meant));
-        for (address, peer) in &peers {
-            let backend = peer.forwarding.backend(name).map(std::slice::from_ref).unwrap_or_default();
-            for mut hop in flows(world, *to, backend) {
-                hop.share *= part / peers.len() as f64;
-                flow.success += hop.share * hop.success;
-                flow.onward.push((**address, hop));
+        let connected = Vec::from_iter(flow.group.healthy.iter().filter_map(connect));
+        let part = 1.0 / connected.len() as f64;
+        for (address, envoy, is_silent) in &connected {
+            if *is_silent {
+                flow.response.latency += part * self.deadline();
+                continue;
+            }
+            let last = self.last_envoys(*address, envoy, &flow);
+            for (address, backend) in &last {
+                let backends = backend.map(std::slice::from_ref).unwrap_or_default();
+                for mut hop in (Self { cluster: flow.group.locality.cluster, ..self }).flows(backends) {
+                    hop.share *= part / last.len() as f64;
+                    flow.response.success += hop.share * hop.response.success;
+                    flow.response.latency += hop.share * hop.response.latency;
+                    flow.onward.push((*address, hop));
+                }
             }
         }
+        // The sum of the parts may miss 1 by rounding.
+        flow.response.success = (flow.response.success * 1e9).round() / 1e9;
+        (!connected.is_empty()).then_some(flow)
     }
-    // The sum of the parts may miss 1 by rounding.
-    flow.success = (flow.success * 1e9).round() / 1e9;
-    (!connected.is_empty()).then_some(flow)
+
+    /// The Envoys of the destination that get the calls of `flow` to `first`, each with the backend that it has for them.
+    fn last_envoys(self, address: SocketAddr, first: &'a Envoy, flow: &Flow<'a>) -> Vec<(IpAddr, Option<&'a Backend>)> {
+        if self.world.clusters[first.locality.cluster].hand_written {
+            let (dialed, is_routed_port) = (self.call.dialed(), self.call.port == 0);
+            let host = dialed.trim_end_matches(&format!(":{}", PORTS[0].1));
+            return vec![(address.ip(), first.forwarding.backend(host).filter(|_| is_routed_port))];
+        }
+        // A port that leads to another service or cluster is of no use to the caller.
+        let is_meant = |(to, name): &&(usize, String)| {
+            *to == flow.group.locality.cluster
+                && name.split(':').next().is_some_and(|it| flow.backend.cluster.contains(it))
+        };
+        let Some((to, name)) = first.forwarding.outbound.get(&address.port()).filter(is_meant) else {
+            return Vec::new();
+        };
+        self.world.peers_of(first, *to).map(|(address, peer)| (*address, peer.forwarding.backend(name))).collect()
+    }
 }
 
 /// The shares that the configuration asks for, whatever state the pods are in.

@@ -1,4 +1,4 @@
-//! A model of one Envoy of a network gateway. It takes its listeners and routes from a replica of its cluster, and reports
+//! A model of one Envoy of a gateway between networks. It takes its listeners and routes from a replica of its cluster, and reports
 //! the calls that it forwards to pods.
 
 use std::cell::RefCell;
@@ -10,21 +10,19 @@ use std::time::Duration;
 
 use envoy_types::pb::envoy::config::cluster::v3::Cluster;
 use envoy_types::pb::envoy::config::core::v3::Node;
-use envoy_types::pb::envoy::config::listener::v3::{Filter, Listener, filter};
+use envoy_types::pb::envoy::config::listener::v3::Listener;
 use envoy_types::pb::envoy::config::route::v3::route::Action;
 use envoy_types::pb::envoy::config::route::v3::route_action::ClusterSpecifier;
 use envoy_types::pb::envoy::config::route::v3::{Route, RouteConfiguration};
-use envoy_types::pb::envoy::extensions::filters::network::http_connection_manager::v3::HttpConnectionManager;
 use envoy_types::pb::envoy::extensions::filters::network::http_connection_manager::v3::http_connection_manager::RouteSpecifier;
-use envoy_types::pb::envoy::service::discovery::v3::DiscoveryResponse;
-use prost::Message as _;
 use rustls::ClientConfig;
 
 use super::client::node;
 use super::net::ClusterNet;
-use super::resources::{Backend, Group, TYPES, decoded, groups, socket};
+use super::resources::{Backend, Group, decoded, groups, routes_of, socket};
 use super::tally::Forwarded;
-use super::xds::{self, Names, WILDCARD};
+use super::xds::{self, Accepted, Names, Update, WILDCARD};
+use crate::documents::HAND_WRITTEN;
 use crate::history::Locality;
 
 /// The port on which other clusters' gateways call.
@@ -38,7 +36,7 @@ pub struct Forwarding {
     pub listening: BTreeSet<u16>,
     /// By listening port, the cluster to which calls go, and their `SERVICE:PORT`.
     pub outbound: BTreeMap<u16, (usize, String)>,
-    /// By `SERVICE:PORT`, where the calls from other networks go.
+    /// By `SERVICE:PORT`, or by host name in a hand-written gateway, where the calls from other networks go.
     pub inbound: BTreeMap<String, Backend>,
     /// The clusters whose gateways it can call.
     pub peers: BTreeSet<usize>,
@@ -60,13 +58,10 @@ pub struct Envoy {
 }
 
 impl Envoy {
-    pub fn host(&self) -> String {
-        format!("envoy-c{}-{}", self.locality.cluster, self.locality.zone_name())
-    }
-
     /// Runs until its host crashes. Its resources outlive each connection.
     pub async fn run(self: Rc<Self>) -> turmoil::Result {
-        let (mut resources, mut versions) = (Resources::default(), xds::Versions::default());
+        // Our bootstraps choose delta xDS, and users' own may not.
+        let (mut resources, mut accepted) = (Resources::default(), Accepted::new(self.locality.zone == Some(0)));
         loop {
             let replica = self.net.backends.lock().next(self.net.cluster);
             if let Some(replica) = replica
@@ -75,7 +70,7 @@ impl Envoy {
                 let subscribe = xds::subscribe(
                     channel.clone(),
                     self.node(),
-                    &mut versions,
+                    &mut accepted,
                     || None,
                     |response| {
                         response.into_iter().for_each(|response| resources.accept(response));
@@ -94,9 +89,12 @@ impl Envoy {
     }
 
     fn node(&self) -> Node {
-        let address = self.address.to_string();
+        let (id, address) = (self.net.host.clone(), self.address.to_string());
+        if self.net.world.lock().clusters[self.net.cluster].hand_written {
+            return node(id, "envoy", self.locality, [("gateway", HAND_WRITTEN)]);
+        }
         let files = ["tls-cert", "tls-key", "tls-ca"].map(|key| (key, "/certificate"));
-        node(self.host(), "envoy", self.locality, files.into_iter().chain([("network-gateway", &*address)]))
+        node(id, "envoy", self.locality, files.into_iter().chain([("network-gateway", &*address)]))
     }
 }
 
@@ -111,13 +109,13 @@ struct Resources {
 }
 
 impl Resources {
-    fn accept(&mut self, response: &DiscoveryResponse) {
-        let listener = |it: Listener| (socket(it.address.as_ref()).port(), routes_of(&it.filter_chains[0].filters[0]));
+    fn accept(&mut self, response: &Update) {
+        let listener = |it: Listener| (socket(it.address.as_ref()).port(), routes_of(it));
         let cluster = |it: Cluster| {
             let named = |name: String| if name.is_empty() { it.name.clone() } else { name };
             (it.name.clone(), it.eds_cluster_config.map(|eds| named(eds.service_name)))
         };
-        match TYPES.iter().position(|it| *it == response.type_url).unwrap() {
+        match response.kind {
             0 => self.listeners = decoded(response).map(listener).collect(),
             1 => self.routes.extend(decoded::<RouteConfiguration>(response).map(|it| (it.name.clone(), it))),
             2 => self.clusters = decoded(response).map(cluster).collect(),
@@ -154,7 +152,10 @@ impl Resources {
                 // A gRPC call is no CONNECT request, and matches the header of HTTP/2.
                 let route = host.routes.iter().find(|it| it.r#match.as_ref().is_some_and(|it| !it.headers.is_empty()));
                 if *port == INBOUND_PORT {
-                    forwarding.inbound.extend(route.and_then(|it| Some((host.domains[0].clone(), self.backend(it)?))));
+                    let backend = route.or(host.routes.first()).and_then(|it| self.backend(it));
+                    forwarding
+                        .inbound
+                        .extend(host.domains.iter().filter_map(|it| Some((it.clone(), backend.clone()?))));
                 } else {
                     forwarding.outbound.extend(host.routes.first().and_then(|it| Some((*port, destination(it)?))));
                 }
@@ -166,13 +167,8 @@ impl Resources {
     fn backend(&self, route: &Route) -> Option<Backend> {
         let cluster = cluster_of(route)?.to_owned();
         let eds_name = self.clusters.get(&cluster)?.clone()?;
-        Some(Backend { share: 1.0, groups: self.assignments.get(&eds_name)?.clone(), cluster, eds_name })
+        Some(Backend { share: 1.0, groups: self.assignments.get(&eds_name)?.clone(), cluster, eds_name, retries: 0 })
     }
-}
-
-fn routes_of(filter: &Filter) -> RouteSpecifier {
-    let Some(filter::ConfigType::TypedConfig(any)) = &filter.config_type else { panic!("{filter:?}") };
-    HttpConnectionManager::decode(&*any.value).unwrap().route_specifier.unwrap()
 }
 
 fn cluster_of(route: &Route) -> Option<&str> {

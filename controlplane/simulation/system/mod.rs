@@ -4,17 +4,14 @@ pub mod balancer;
 mod certificates;
 pub mod client;
 mod clock;
-mod disk;
+pub mod disk;
 pub mod envoy;
-#[path = "../../tests/integration/fleet/lease.rs"]
-mod lease;
-mod net;
+pub mod lease;
+pub mod net;
 pub mod replica;
 pub mod resources;
 mod tally;
 pub mod transcript;
-#[path = "../../tests/integration/common/net.rs"]
-mod turmoil_net;
 mod xds;
 
 use std::cell::RefCell;
@@ -34,9 +31,9 @@ use tokio_util::sync::CancellationToken;
 
 use self::client::Client;
 use self::envoy::Envoy;
-use self::net::{Backends, ClusterNet};
+use self::net::{Backends, ClusterNet, host};
 use self::replica::Replica;
-use self::tally::Forwarded;
+use self::tally::{Chance, Forwarded};
 use crate::documents;
 use crate::history::{Call, EnvoyState, Event, History, Stop};
 use crate::world::World;
@@ -46,11 +43,13 @@ const TICK: Duration = Duration::from_millis(20);
 const BEGINNING: Timestamp = Timestamp::constant(1_893_456_000, 0);
 
 pub struct System {
-    sim: turmoil::Sim<'static>,
+    pub sim: turmoil::Sim<'static>,
     pub world: Arc<Mutex<World>>,
     /// By cluster.
     pub replicas: Vec<Vec<Rc<Replica>>>,
     pub clients: BTreeMap<usize, Rc<Client>>,
+    /// The numbers of those that have left.
+    left: Vec<usize>,
     envoys: Vec<Rc<Envoy>>,
     forwarded: Rc<RefCell<Forwarded>>,
     backends: Arc<Mutex<Backends>>,
@@ -67,8 +66,8 @@ impl System {
             .tcp_capacity(4096)
             .build();
         let (world, rng) = (Arc::new(Mutex::new(World::new(&history.clusters))), StdRng::seed_from_u64(history.seed));
-        let (replicas, clients, envoys, forwarded, backends) = Default::default();
-        let mut this = Self { sim, world, replicas, clients, envoys, forwarded, backends, rng };
+        let (replicas, clients, left, envoys, forwarded, backends) = Default::default();
+        let mut this = Self { sim, world, replicas, clients, left, envoys, forwarded, backends, rng };
         for (cluster, spec) in history.clusters.iter().enumerate() {
             let folder = PathBuf::from(format!("c{cluster}"));
             std::fs::create_dir_all(folder.join("manifests")).unwrap();
@@ -77,7 +76,7 @@ impl System {
             let replicas = (0..spec.replicas).map(|number| {
                 let replica = Rc::new(Replica {
                     number,
-                    net: this.net(cluster),
+                    net: this.net(cluster, host(cluster, number)),
                     folder: folder.clone(),
                     credentials: Arc::new(certificates::credentials(&id)),
                     lease: lease.clone(),
@@ -104,15 +103,16 @@ impl System {
             let id = SpiffeId::of_network_gateway(documents::FEDERATION, &name(locality.cluster));
             let server = self.replicas[locality.cluster][0].credentials.id().clone();
             let tls = certificates::credentials(&id).client(server).unwrap();
-            let (net, forwarded) = (self.net(locality.cluster), self.forwarded.clone());
+            let host = format!("envoy-c{}-{}", locality.cluster, locality.zone_name());
+            let (net, forwarded) = (self.net(locality.cluster, host), self.forwarded.clone());
             let envoy = Rc::new(Envoy { address, locality, net, tls, forwarded });
             self.envoys.push(envoy.clone());
-            self.sim.host(envoy.host(), move || envoy.clone().run());
+            self.sim.host(envoy.net.host.clone(), move || envoy.clone().run());
         }
     }
 
-    fn net(&self, cluster: usize) -> ClusterNet {
-        ClusterNet { cluster, world: self.world.clone(), backends: self.backends.clone() }
+    fn net(&self, cluster: usize, host: String) -> ClusterNet {
+        ClusterNet { cluster, host, world: self.world.clone(), backends: self.backends.clone() }
     }
 
     pub fn all_replicas(&self) -> impl Iterator<Item = &Rc<Replica>> {
@@ -121,7 +121,8 @@ impl System {
 
     /// The replica that serves `client`, unless it has stopped.
     pub fn serving(&self, client: &Client) -> Option<&Rc<Replica>> {
-        Some(&self.replicas[client.call.cluster][client.replica.get()?]).filter(|replica| replica.state.ready.get())
+        Some(&self.replicas[client.call.cluster][client.state.replica.get()?])
+            .filter(|replica| replica.state.ready.get())
     }
 
     pub fn has_faults(&self) -> bool {
@@ -141,33 +142,50 @@ impl System {
 
     /// Lets a second pass. Fails if a control plane has failed.
     pub fn second(&mut self) -> Result<(), String> {
-        let (now, skews) = {
-            let world = self.world.lock();
-            (world.now, world.skews.clone())
-        };
+        let now = self.world.lock().now;
+        while self.world.lock().now == now {
+            self.tick()?;
+        }
+        Ok(())
+    }
+
+    /// Lets the shortest time pass.
+    pub fn tick(&mut self) -> Result<(), String> {
+        if self.sim.elapsed().subsec_nanos() == 0 {
+            self.begin_second();
+        }
+        for replica in self.all_replicas() {
+            let skew = self.world.lock().skews.get(&replica.net.cluster).unwrap_or(&0) + replica.state.skew.get();
+            replica.clock.set(self.wall() + SignedDuration::from_secs(skew));
+        }
+        self.sim.step().map_err(|error| error.to_string())?;
+        self.world.lock().now = self.sim.elapsed().as_secs();
+        Ok(())
+    }
+
+    fn begin_second(&mut self) {
+        let now = self.world.lock().now;
         for replica in Vec::from_iter(self.all_replicas().filter(|it| it.state.has_exited.take()).cloned()) {
             self.sim.crash(replica.host());
         }
         let is_due = |replica: &&Rc<Replica>| replica.state.down.get().is_some_and(|(until, _)| until <= now);
-        for replica in Vec::from_iter(self.all_replicas().filter(is_due).cloned()) {
-            replica.state.down.set(None);
-            self.wire();
-            self.sim.bounce(replica.host());
-        }
+        Vec::from_iter(self.all_replicas().filter(is_due).cloned()).iter().for_each(|replica| self.bounce(replica));
         let ready = |all: &Vec<Rc<Replica>>| all.iter().filter(|it| it.state.ready.get()).map(|it| it.number).collect();
         self.backends.lock().ready = self.replicas.iter().map(ready).collect();
-        for cluster in (0..self.replicas.len()).filter(|it| self.is_losing_history(*it)) {
-            self.world.lock().lose_history(cluster);
+        let (mut world, mut loads) = (self.world.lock(), BTreeMap::new());
+        (0..self.replicas.len()).filter(|it| self.is_losing_history(*it)).for_each(|it| world.lose_history(it));
+        self.clients.values().for_each(|client| client.keep_streams(&world));
+        for (pod, rate) in self.clients.values().filter(|_| !world.limits.is_empty()).flat_map(|it| it.loads(&world)) {
+            *loads.entry(pod).or_default() += rate;
         }
-        while self.sim.elapsed() < Duration::from_secs(now + 1) {
-            for replica in self.all_replicas() {
-                let skew = skews.get(&replica.net.cluster).copied().unwrap_or(0);
-                replica.clock.set(self.wall() + SignedDuration::from_secs(skew));
-            }
-            self.sim.step().map_err(|error| error.to_string())?;
-        }
-        self.world.lock().now += 1;
-        Ok(())
+        world.loads = loads;
+    }
+
+    /// Starts a replica that has stopped.
+    pub fn bounce(&mut self, replica: &Replica) {
+        replica.state.down.set(None);
+        self.wire();
+        self.sim.bounce(replica.host());
     }
 
     /// Carries out an event that needs no admin request.
@@ -178,27 +196,36 @@ impl System {
         let now = stopped(&self.world.lock());
         for (envoy, change) in self.envoys.iter().zip(before.into_iter().zip(now)) {
             match change {
-                (false, true) => self.sim.crash(envoy.host()),
-                (true, false) => self.sim.bounce(envoy.host()),
+                (false, true) => self.sim.crash(envoy.net.host.as_str()),
+                (true, false) => self.sim.bounce(envoy.net.host.as_str()),
                 _ => {}
             }
         }
         match event {
             Event::Call { client, call, rate } => self.call(*client, call, *rate),
-            Event::Leave { client } => self.clients.remove(client).into_iter().for_each(|it| it.leave.cancel()),
+            Event::Leave { client } => {
+                self.left.extend(self.clients.remove(client).inspect(|it| it.leave.cancel()).map(|it| it.number));
+            }
             Event::Misbehave { client, how } => {
-                self.clients.get(client).into_iter().for_each(|it| _ = it.misbehavior.send_replace(Some(*how)));
+                self.clients.get(client).into_iter().for_each(|it| _ = it.state.misbehavior.send_replace(Some(*how)));
             }
             Event::Restart { cluster, replica, how, seconds } => self.stop(*cluster, *replica, *how, *seconds),
             Event::Heal => {
                 self.all_replicas().for_each(|it| it.state.down.update(|down| down.map(|(_, off)| (0, off))));
-                self.clients.values().for_each(|it| _ = it.misbehavior.send_if_modified(|it| it.take().is_some()));
+                self.clients
+                    .values()
+                    .for_each(|it| _ = it.state.misbehavior.send_if_modified(|it| it.take().is_some()));
             }
             _ => {}
         }
         for replica in self.all_replicas() {
             replica.disk.set_full(self.world.lock().full_disks.contains(&(replica.net.cluster, replica.number)));
         }
+        self.follow_world();
+    }
+
+    /// Applies a change of the world to files and links.
+    pub fn follow_world(&self) {
         self.write_files();
         self.wire();
     }
@@ -222,21 +249,22 @@ impl System {
         if let Some(client) = self.clients.get(&number) {
             return client.rate.set(rate);
         }
+        // The host of an earlier client with this number stays.
+        let host = format!("client-{number}{}", "-again".repeat(self.left.iter().filter(|it| **it == number).count()));
+        let chance =
+            Chance { rng: StdRng::seed_from_u64(self.rng.random()), is_steady: false, errors: BTreeMap::new() };
         let client = Rc::new(Client {
             number,
-            host: format!("client-{number}-{:x}", self.rng.random::<u16>()),
             call: call.clone(),
             locality: self.world.lock().locality(call.cluster, call.zone),
-            net: self.net(call.cluster),
+            net: self.net(call.cluster, host.clone()),
             rate: rate.into(),
-            backends: RefCell::default(),
-            replica: None.into(),
-            misbehavior: Default::default(),
             leave: CancellationToken::new(),
-            rng: StdRng::seed_from_u64(self.rng.random()).into(),
+            chance: chance.into(),
             forwarded: self.forwarded.clone(),
+            state: client::State { wanted_streams: call.streams.into(), ..Default::default() },
         });
-        self.sim.client(client.host.as_str(), client.clone().run());
+        self.sim.client(host, client.clone().run());
         self.clients.insert(number, client);
     }
 
@@ -254,6 +282,7 @@ impl System {
         state.ready.set(false);
         state.has_lost_data.update(|lost| lost || how.loses_data());
         state.shown.take();
+        state.parts.take();
         state.requests.take();
         match how {
             Stop::Graceful | Stop::Kill => {}
@@ -269,9 +298,9 @@ impl System {
         let world = self.world.lock();
         let replicas =
             self.all_replicas().map(|it| (it.host(), it.net.cluster, it.state.down.get().is_some_and(|it| it.1)));
-        let clients = self.clients.values().map(|it| (it.host.clone(), it.call.cluster, false));
+        let clients = self.clients.values().map(|it| (it.net.host.clone(), it.call.cluster, false));
         let is_silent = |envoy: &Envoy| world.envoys[&envoy.address].state == EnvoyState::Silent;
-        let envoys = self.envoys.iter().map(|it| (it.host(), it.net.cluster, is_silent(it)));
+        let envoys = self.envoys.iter().map(|it| (it.net.host.clone(), it.net.cluster, is_silent(it)));
         let hosts = Vec::from_iter(replicas.chain(clients).chain(envoys));
         let are_split = |cluster: usize, pair: [&str; 2]| {
             let ends = Vec::from_iter(self.replicas[cluster].iter().filter(|it| pair.contains(&it.host().as_str())));
@@ -279,9 +308,10 @@ impl System {
         };
         for (from, source, is_off) in &hosts {
             for (to, destination, other_is_off) in hosts.iter().filter(|(to, ..)| to != from) {
+                let is_host_cut = world.cuts.contains(&(from.clone(), to.clone()));
                 let (from, to) = (from.as_str(), to.as_str());
                 let is_cut = world.partitions.contains_key(&(*source, *destination)) || are_split(*source, [from, to]);
-                if *is_off || *other_is_off || is_cut {
+                if *is_off || *other_is_off || is_cut || is_host_cut {
                     self.sim.partition_oneway(from, to);
                 } else {
                     self.sim.repair_oneway(from, to);
@@ -301,9 +331,14 @@ impl System {
         };
         let world = self.world.lock();
         for (cluster, replicas) in self.replicas.iter().enumerate() {
-            let folder = &replicas[0].folder;
-            replace(&folder.join("topology.json"), documents::topology(&world, world.topologies[cluster]));
-            replace(&folder.join("manifests/all.json"), documents::manifests(&world, cluster));
+            for replica in replicas {
+                let own = replica.state.topology.borrow();
+                replace(
+                    &replica.topology_file(),
+                    documents::topology(&world, own.as_ref().unwrap_or(&world.files[cluster])),
+                );
+            }
+            replace(&replicas[0].folder.join("manifests/all.json"), documents::manifests(&world, cluster));
         }
     }
 }

@@ -10,10 +10,12 @@ use async_trait::async_trait;
 use parking_lot::Mutex;
 use portolan_federation::net::{BoxStream, Listener, Net};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::time::Instant;
+use turmoil::net::{TcpListener, TcpStream};
 
 use super::replica::PLAINTEXT_PORT;
 use super::transcript;
-use super::turmoil_net::SimNet;
+use crate::documents::peers;
 use crate::history::EnvoyState;
 use crate::world::World;
 
@@ -44,6 +46,8 @@ pub fn host(cluster: usize, replica: usize) -> String {
 #[derive(Clone)]
 pub struct ClusterNet {
     pub cluster: usize,
+    /// The program's host.
+    pub host: String,
     pub world: Arc<Mutex<World>>,
     pub backends: Arc<Mutex<Backends>>,
 }
@@ -52,13 +56,14 @@ impl ClusterNet {
     /// Whether packets reach the pod or Envoy at `address`, and whether it listens. `None` if there is neither.
     fn connects(&self, address: SocketAddr) -> Option<(bool, bool)> {
         let world = self.world.lock();
+        let is_cut = |to: usize| world.cuts.contains(&(self.host.clone(), format!("pods-c{to}")));
         if let Some(envoy) = world.envoys.get(&address.ip()) {
-            let reached =
-                envoy.state != EnvoyState::Silent && world.are_connected(self.cluster, envoy.locality.cluster);
+            let to = envoy.locality.cluster;
+            let reached = envoy.state != EnvoyState::Silent && world.are_connected(self.cluster, to) && !is_cut(to);
             return Some((reached, envoy.forwarding.listening.contains(&address.port())));
         }
-        let reached = world.reaches_pods(self.cluster, world.pods.get(&address.ip())?.locality.cluster);
-        Some((reached, world.listening(address.ip()).is_some()))
+        let to = world.pods.get(&address.ip())?.locality.cluster;
+        Some((world.reaches_pods(self.cluster, to) && !is_cut(to), world.listening(address.ip()).is_some()))
     }
 
     /// A connection on which an Envoy answers `/ready` itself, and passes `/clusters/NAME` on to that cluster's gateway.
@@ -79,14 +84,22 @@ impl ClusterNet {
 }
 
 async fn dial_host(address: &str) -> io::Result<BoxStream> {
-    Ok(transcript::follow(SimNet.dial(address).await?, !address.ends_with(&format!(":{PLAINTEXT_PORT}"))))
+    let begun = Instant::now();
+    match TcpStream::connect(address).await {
+        Ok(stream) => Ok(transcript::follow(Box::new(stream), !address.ends_with(&format!(":{PLAINTEXT_PORT}")))),
+        // turmoil refuses a dial across a partition at once. A real network would not answer.
+        Err(_) if begun.elapsed().is_zero() => pending().await,
+        Err(error) => Err(error),
+    }
 }
 
 #[async_trait]
 impl Net for ClusterNet {
     async fn dial(&self, address: &str) -> io::Result<BoxStream> {
-        if let Some((cluster, port)) = address.strip_prefix("peers-").and_then(|rest| rest.split_once(':')) {
-            let cluster = cluster.parse().unwrap();
+        if let Some((name, port)) = address.split_once(':').filter(|(name, _)| name.starts_with("peers-")) {
+            let addresses = self.world.lock().layout.addresses.clone();
+            let current = addresses.into_iter().enumerate().position(|(cluster, times)| peers(cluster, times) == name);
+            let Some(cluster) = current else { return pending().await };
             let replica = self.backends.lock().next(cluster).unwrap_or(0);
             return dial_host(&format!("{}:{port}", host(cluster, replica))).await;
         }
@@ -103,10 +116,25 @@ impl Net for ClusterNet {
     }
 
     async fn listen(&self, address: SocketAddr) -> io::Result<Box<dyn Listener>> {
-        SimNet.listen(address).await
+        Ok(Box::new(Listening(TcpListener::bind(address).await?)))
     }
 
     async fn resolve(&self, address: &str) -> io::Result<Vec<SocketAddr>> {
-        SimNet.resolve(address).await
+        let (host, port) = address.rsplit_once(':').ok_or(io::ErrorKind::InvalidInput)?;
+        Ok(vec![SocketAddr::new(turmoil::lookup(host), port.parse().map_err(io::Error::other)?)])
+    }
+}
+
+struct Listening(TcpListener);
+
+#[async_trait]
+impl Listener for Listening {
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        self.0.local_addr()
+    }
+
+    async fn accept(&mut self) -> io::Result<(BoxStream, SocketAddr)> {
+        let (stream, peer) = self.0.accept().await?;
+        Ok((Box::new(stream), peer))
     }
 }

@@ -11,11 +11,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
 use hyper_util::rt::TokioIo;
+use portolan_controlplane::catalog::LiveCatalog;
 use portolan_controlplane::config::{Config, PlaintextPort, SourceFrom, TopologyFrom, XdsPort};
 use portolan_controlplane::publishing::PublisherFrom;
-use portolan_federation::PeerPort;
 use portolan_federation::disk::Disk as _;
 use portolan_federation::tls::{ClientCertificates, Credentials};
+use portolan_federation::{Federation, PeerPort};
 use portolan_topology::names::{ClusterName, NodeName};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
@@ -28,6 +29,7 @@ use super::disk::{Contents, SimDisk};
 use super::lease::SimLease;
 use super::net::{ClusterNet, host};
 use super::transcript;
+use crate::layout::Layout;
 use crate::oracle::rules::list;
 
 pub const XDS_PORT: u16 = 7444;
@@ -71,7 +73,7 @@ impl Shown {
 pub struct Replica {
     pub number: usize,
     pub net: ClusterNet,
-    /// Holds the cluster's `topology.json` and `manifests`.
+    /// Holds the cluster's `manifests`, and the topology file of each replica.
     pub folder: PathBuf,
     pub credentials: Arc<Credentials>,
     pub lease: Arc<SimLease>,
@@ -98,12 +100,23 @@ pub struct State {
     pub shown: RefCell<Option<Rc<Shown>>>,
     /// Set to have `shown` read again within a second. A change of policy has the same effect.
     pub needs_reading: Cell<bool>,
+    /// For scripted tests, its parts while it is ready.
+    pub parts: RefCell<Option<(Arc<LiveCatalog>, Arc<Federation>)>>,
+    /// The replicas that it lists at its next start, and its topology, if they are not those of its cluster.
+    pub listed: Cell<Option<usize>>,
+    pub topology: RefCell<Option<Layout>>,
+    /// By how many seconds its clock is ahead of its cluster's.
+    pub skew: Cell<i64>,
     pub requests: RefCell<Option<mpsc::UnboundedSender<Request>>>,
 }
 
 impl Replica {
     pub fn host(&self) -> String {
-        host(self.net.cluster, self.number)
+        self.net.host.clone()
+    }
+
+    pub fn topology_file(&self) -> PathBuf {
+        self.folder.join(format!("topology-{}.json", self.number))
     }
 
     /// Sends an admin request, such as `GET status`, if the replica runs. The slot gets the response.
@@ -118,7 +131,9 @@ impl Replica {
         let at = |port| SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), port);
         let (cluster, node) = (self.net.cluster, NodeName::new(self.host()).unwrap());
         let replicas = self.net.world.lock().clusters[cluster].replicas;
-        let hosts = (0..replicas).filter(|_| replicas > 1).map(|replica| host(cluster, replica));
+        let hosts = (0..self.state.listed.get().unwrap_or(replicas))
+            .filter(|_| replicas > 1)
+            .map(|replica| host(cluster, replica));
         Config {
             cluster: ClusterName::new(format!("c{cluster}")).unwrap(),
             nodes: hosts.map(|host| (NodeName::new(&host).unwrap(), format!("{host}:7443"))).collect(),
@@ -127,7 +142,7 @@ impl Replica {
                 _ => self.lease.clone().claim(node.clone(), self.state.starts.get()),
             },
             node,
-            topology: TopologyFrom::File(self.folder.join("topology.json")),
+            topology: TopologyFrom::File(self.topology_file()),
             source: SourceFrom::Files(self.folder.join("manifests")),
             credentials: self.credentials.clone(),
             peers: PeerPort::At(at(7443)),
@@ -156,7 +171,7 @@ impl Replica {
         let rng = StdRng::seed_from_u64(self.seed.wrapping_add(self.state.starts.get()));
         let running = portolan_controlplane::start(self.config(), net, disk, rng).await?;
         let (catalog, readiness) = (running.catalog().clone(), running.readiness().clone());
-        let mut policy = running.federation().policy().applied();
+        let (federation, mut policy) = (running.federation().clone(), running.federation().policy().applied());
         let (sender, mut requests) = mpsc::unbounded_channel::<Request>();
         self.state.requests.replace(Some(sender));
         tokio::task::spawn_local(async move {
@@ -167,6 +182,7 @@ impl Replica {
         let observe = async {
             readiness.wait().await;
             self.state.ready.set(true);
+            self.state.parts.replace(Some((catalog.clone(), federation)));
             self.state.has_lost_data.set(false);
             let (mut second, mut age) = (tokio::time::interval(Duration::from_secs(1)), READ_SECONDS);
             loop {

@@ -1,6 +1,6 @@
 //! The ADS and LRS streams of a model client or Envoy.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
 use std::io;
 use std::sync::Arc;
@@ -9,9 +9,12 @@ use std::time::Duration;
 use envoy_types::pb::envoy::config::core::v3::Node;
 use envoy_types::pb::envoy::config::endpoint::v3::ClusterStats;
 use envoy_types::pb::envoy::service::discovery::v3::aggregated_discovery_service_client::AggregatedDiscoveryServiceClient;
-use envoy_types::pb::envoy::service::discovery::v3::{DiscoveryRequest, DiscoveryResponse};
+use envoy_types::pb::envoy::service::discovery::v3::{
+    DeltaDiscoveryRequest, DeltaDiscoveryResponse, DiscoveryRequest, DiscoveryResponse,
+};
 use envoy_types::pb::envoy::service::load_stats::v3::LoadStatsRequest;
 use envoy_types::pb::envoy::service::load_stats::v3::load_reporting_service_client::LoadReportingServiceClient;
+use envoy_types::pb::google::protobuf::Any;
 use envoy_types::pb::google::rpc::Status;
 use hyper_util::rt::TokioIo;
 use portolan_federation::net::Net as _;
@@ -28,10 +31,39 @@ use crate::history::Misbehavior;
 
 /// The names to subscribe to, by index into [`TYPES`].
 pub type Names = [BTreeSet<String>; 4];
-/// The accepted version of each type. A new stream starts with them, which tells the server that the client has resources.
-pub type Versions = [String; 4];
-/// Subscribes to all resources of a type. It is sent as an empty list, as Envoy does.
+/// Subscribes to all resources of a type. In state of the world, it is sent as an empty list, as Envoy does.
 pub const WILDCARD: &str = "*";
+
+/// What a client has accepted. A new stream starts with it, which tells the server that the client has resources.
+pub enum Accepted {
+    /// The version of each type.
+    Whole([String; 4]),
+    /// By type and name, the version and content of each resource.
+    Delta([BTreeMap<String, (String, Any)>; 4]),
+}
+
+impl Accepted {
+    pub fn new(delta: bool) -> Self {
+        if delta { Self::Delta(Default::default()) } else { Self::Whole(Default::default()) }
+    }
+}
+
+/// A response of either protocol.
+pub struct Update {
+    /// An index into [`TYPES`].
+    pub kind: usize,
+    /// All listeners or clusters, or else the resources that have changed.
+    pub resources: Vec<Any>,
+    pub removed: Vec<String>,
+}
+
+fn kind_of(type_url: &str) -> usize {
+    TYPES.iter().position(|it| *it == type_url).unwrap()
+}
+
+fn rejection() -> Option<Status> {
+    Some(Status { code: 3, message: "rejected".to_owned(), details: Vec::new() })
+}
 
 /// Connects to a replica of the cluster of `net`.
 pub async fn connect(net: &ClusterNet, replica: usize, tls: Option<Arc<ClientConfig>>) -> turmoil::Result<Channel> {
@@ -55,9 +87,85 @@ pub async fn connect(net: &ClusterNet, replica: usize, tls: Option<Arc<ClientCon
 pub async fn subscribe(
     channel: Channel,
     node: Node,
-    versions: &mut Versions,
+    accepted: &mut Accepted,
     misbehavior: impl Fn() -> Option<Misbehavior>,
-    mut accept: impl FnMut(Option<&DiscoveryResponse>) -> Names,
+    accept: impl FnMut(Option<&Update>) -> Names,
+) -> turmoil::Result {
+    match accepted {
+        Accepted::Whole(versions) => subscribe_whole(channel, node, versions, misbehavior, accept).await,
+        Accepted::Delta(held) => subscribe_delta(channel, node, held, misbehavior, accept).await,
+    }
+}
+
+async fn subscribe_delta(
+    channel: Channel,
+    node: Node,
+    held: &mut [BTreeMap<String, (String, Any)>; 4],
+    misbehavior: impl Fn() -> Option<Misbehavior>,
+    mut accept: impl FnMut(Option<&Update>) -> Names,
+) -> turmoil::Result {
+    let (sender, outgoing) = mpsc::unbounded_channel();
+    let (mut node, mut sent) = (Some(node), Names::default());
+    let mut answer = |response: Option<DeltaDiscoveryResponse>| {
+        let mut update = None;
+        if let Some(DeltaDiscoveryResponse { type_url, nonce, resources, removed_resources, .. }) = response {
+            let (kind, error_detail) =
+                (kind_of(&type_url), rejection().filter(|_| misbehavior() == Some(Misbehavior::Rejects)));
+            let is_rejected = error_detail.is_some();
+            let _ = sender.send(DeltaDiscoveryRequest {
+                type_url,
+                response_nonce: nonce,
+                error_detail,
+                ..Default::default()
+            });
+            if is_rejected {
+                return;
+            }
+            let is_wanted = |name: &String| sent[kind].contains(name) || sent[kind].contains(WILDCARD);
+            let changed = resources.into_iter().filter(|it| is_wanted(&it.name));
+            let changed = BTreeMap::from_iter(changed.map(|it| (it.name, (it.version, it.resource.unwrap()))));
+            held[kind].retain(|name, _| !removed_resources.contains(name));
+            held[kind].extend(changed.clone());
+            let listed = if matches!(kind, 0 | 2) { &held[kind] } else { &changed };
+            let resources = listed.values().map(|(_, any)| any.clone()).collect();
+            update = Some(Update { kind, resources, removed: removed_resources });
+        }
+        for (kind, names) in accept(update.as_ref()).into_iter().enumerate() {
+            held[kind].retain(|name, _| names.contains(name) || names.contains(WILDCARD));
+            if names != sent[kind] {
+                let versions = held[kind].iter().filter(|_| update.is_none());
+                let _ = sender.send(DeltaDiscoveryRequest {
+                    node: node.take(),
+                    type_url: TYPES[kind].to_owned(),
+                    resource_names_subscribe: names.difference(&sent[kind]).cloned().collect(),
+                    resource_names_unsubscribe: sent[kind].difference(&names).cloned().collect(),
+                    initial_resource_versions: versions
+                        .map(|(name, (version, _))| (name.clone(), version.clone()))
+                        .collect(),
+                    ..Default::default()
+                });
+                sent[kind] = names;
+            }
+        }
+    };
+    answer(None);
+    let mut service = AggregatedDiscoveryServiceClient::new(channel);
+    let mut responses = service.delta_aggregated_resources(UnboundedReceiverStream::new(outgoing)).await?.into_inner();
+    while let Some(response) = responses.message().await? {
+        if misbehavior() == Some(Misbehavior::Stalls) {
+            return pending().await;
+        }
+        answer(Some(response));
+    }
+    Err("the stream ended".into())
+}
+
+async fn subscribe_whole(
+    channel: Channel,
+    node: Node,
+    versions: &mut [String; 4],
+    misbehavior: impl Fn() -> Option<Misbehavior>,
+    mut accept: impl FnMut(Option<&Update>) -> Names,
 ) -> turmoil::Result {
     let (sender, outgoing) = mpsc::unbounded_channel();
     let mut requests = TYPES.map(|url| DiscoveryRequest { type_url: url.to_owned(), ..Default::default() });
@@ -69,10 +177,14 @@ pub async fn subscribe(
         {
             let request = requests.iter_mut().find(|it| it.type_url == *type_url).unwrap();
             request.response_nonce.clone_from(nonce);
-            let error_detail = Some(Status { code: 3, message: "rejected".to_owned(), details: Vec::new() });
-            return drop(sender.send(DiscoveryRequest { error_detail, ..request.clone() }));
+            return drop(sender.send(DiscoveryRequest { error_detail: rejection(), ..request.clone() }));
         }
-        let names = accept(response.as_ref());
+        let update = |it: &DiscoveryResponse| Update {
+            kind: kind_of(&it.type_url),
+            resources: it.resources.clone(),
+            removed: Vec::new(),
+        };
+        let names = accept(response.as_ref().map(update).as_ref());
         for (((request, names), sent), version) in requests.iter_mut().zip(names).zip(&mut sent).zip(&mut *versions) {
             let answered = response.as_ref().filter(|it| it.type_url == request.type_url);
             if let Some(response) = answered {

@@ -12,7 +12,6 @@ mod common;
 mod compatibility;
 mod discovery;
 mod events;
-mod fleet;
 mod overrides;
 mod policy_commands;
 mod problems;

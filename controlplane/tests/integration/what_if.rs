@@ -68,6 +68,8 @@ Assumptions, as seen from west-a:
         ("what-if --topology drain.yaml", 1, "drain.yaml:"),
         ("what-if --drain cluster=east-b", 1, "did you mean `east-a`?"),
         ("what-if --service b.shop", 1, "did you mean `a.shop`?"),
+        ("what-if --port 8080 --lose region=east", 0, "ok -> no endpoints"),
+        ("what-if --port 9090", 1, "none of these services has the port 9090"),
         ("what-if --demand 50%", 2, "such as 1.5x"),
         ("drill zone=e1 --yes", 1, "has the role `read`"),
     ] {

@@ -5,7 +5,7 @@ use std::io::{self, BufWriter};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::{Disk, SledStore, Store, Writing, check_record, checksum};
+use super::{Disk, SledStore, Store, Writing, check_record, checksum, is_shortage};
 
 /// The folder of records within the data directory.
 const RECORDS: &str = "records";
@@ -83,7 +83,10 @@ impl DirDisk {
                 let found = String::from_utf8_lossy(&found).into_owned();
                 return Err(DirDiskError::OtherOwner { path: root, found, expected: owner.to_owned() });
             }
-            replace(&path, &mut |file| file.write_all(owner.as_bytes())).map_err(at(&path))?;
+            match replace(&path, &mut |file| file.write_all(owner.as_bytes())) {
+                Err(error) if is_shortage(&error) => {}
+                named => named.map_err(at(&path))?,
+            }
         }
         // A full disk must not prevent the start.
         if copy.as_deref() != Some(owner.as_bytes())

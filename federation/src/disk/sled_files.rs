@@ -122,6 +122,8 @@ impl SledFiles {
         drop(database);
         self.read_watermark().map_or(Ok(()), |value| write_watermark(&new, &value))?;
         self.open = None;
+        // A full disk may have had no room for the folder.
+        create_folders(&self.folder)?;
         fs::rename(&self.folder, &old)?;
         sync_parent(&old)?;
         fs::rename(&new, &self.folder)?;
@@ -253,6 +255,9 @@ fn write_watermark(folder: &Path, value: &[u8]) -> io::Result<()> {
 
 /// Reads the database in `folder` without writing to its file system. The copy links to the blobs, so it is small.
 pub(super) fn read_copy(folder: &Path) -> io::Result<Pairs> {
+    if !folder.join(LOG).try_exists()? {
+        return Ok(Pairs::new());
+    }
     let read_in = |parent: &Path| {
         let copy = tempfile::Builder::new().prefix("portolan-store-").tempdir_in(parent)?;
         fs::create_dir(copy.path().join(BLOBS))?;

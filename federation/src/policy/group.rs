@@ -8,6 +8,7 @@ use rand::{Rng, RngExt};
 use tokio::sync::watch;
 
 use super::storage::{GROUP, MEMBER_ID, REPLACES, Storage, Write, put};
+use crate::disk::is_shortage;
 
 /// A group's id, and the groups that it has replaced by a recovery.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -84,14 +85,17 @@ impl Group {
     }
 }
 
-/// This member's id. It is created, durably, at the first start.
-pub(super) async fn seat(storage: &Storage, rng: &mut impl Rng) -> io::Result<u64> {
+/// This member's id. At the first start, that is `new`, which is then stored durably.
+pub(super) async fn seat(storage: &Storage, new: u64) -> io::Result<u64> {
     if let Some(seat) = storage.get(MEMBER_ID)? {
         return Ok(seat);
     }
-    let seat = new_member_id(rng);
-    storage.commit(vec![put(MEMBER_ID, &seat)?]).await?;
-    Ok(seat)
+    match storage.commit(vec![put(MEMBER_ID, &new)?]).await {
+        // The replica must serve even so. Its member stores no vote without the id, and starts again once there is room.
+        Err(error) if is_shortage(&error) => storage.close().await,
+        stored => stored?,
+    }
+    Ok(new)
 }
 
 /// The ids of placeholder members, which represent the clusters that a recovery has not reached yet.

@@ -45,6 +45,8 @@ pub(super) struct Context {
     pub(super) timing: Timing,
     pub(super) store: Arc<dyn Store>,
     pub(super) courier: Arc<dyn Courier>,
+    /// The member id for a store that has none. Peers may learn it before a full disk has room for it.
+    pub(super) first_id: u64,
 }
 
 pub(super) struct Instance {
@@ -72,7 +74,7 @@ impl Instance {
     pub(super) async fn start(context: Context, restarted: bool, rng: &mut StdRng) -> Result<Self, StartError> {
         let storage = Storage::new(Arc::clone(&context.store));
         let (log, machine) = open(&storage, rng).await?;
-        let seat = seat(&storage, rng).await?;
+        let seat = seat(&storage, context.first_id).await?;
         let stored = Watermark::of(&storage)?;
         let current = stored.clone();
         // A full disk must not prevent the start. Raft's next write reports it.

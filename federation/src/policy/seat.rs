@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::caller::Courier;
+use super::group::new_member_id;
 use super::instance::{Context, Instance};
 use super::record::RecordError;
 use super::recovery::{self, Transition};
@@ -128,7 +129,8 @@ impl Seat {
     ) -> Result<Self, StartError> {
         let store = open_store(disk, &config)?;
         let timing = Timing::new(&config.topology.borrow(), config.heartbeat_floor);
-        let context = Context { own: config.cluster, topology: config.topology, rights, timing, store, courier };
+        let (own, topology, first_id) = (config.cluster, config.topology, new_member_id(rng));
+        let context = Context { own, topology, rights, timing, store, courier, first_id };
         let first = Instance::start(context, true, rng).await?;
         let outputs = Outputs::default();
         outputs.publish(Published::of(&first));

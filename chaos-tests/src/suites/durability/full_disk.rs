@@ -93,12 +93,27 @@ async fn restart(lab: Lab) -> anyhow::Result<()> {
     let key = &again.keys()[0];
     eventually("the write is fetched", PATIENCE, || async { Ok(planes.admin(FULL).has(key).await?.then_some(())) })
         .await?;
-    std::fs::remove_file(ballast)?;
+    std::fs::remove_file(&ballast)?;
     planes.barrier(&[FULL, 0, 1]).await?;
     planes.kill(&VOTERS).await?;
     planes.start(&VOTERS).await?;
     planes.barrier(&VOTERS).await?;
-    policies::verify(planes.admin(FULL), &acknowledged).await.context("after freeing space")
+    policies::verify(planes.admin(FULL), &acknowledged).await.context("after freeing space")?;
+
+    // Setting a damaged store aside frees no space, and leaves none to start with.
+    planes.kill(&[FULL]).await?;
+    std::fs::rename(planes.data(FULL).join("store"), planes.data(FULL).join("store.damaged"))?;
+    fill(&ballast)?;
+    planes.start(&[FULL]).await?;
+    let is_reported = || async {
+        let status = planes.admin(FULL).get("status").await?;
+        let is_full = status["policy"]["trouble"].as_str().is_some_and(|trouble| trouble.contains("space"));
+        Ok((is_full && planes.admin(FULL).has(key).await?).then_some(()))
+    };
+    eventually("it serves policy without a store", PATIENCE, is_reported).await?;
+    std::fs::remove_file(ballast)?;
+    planes.barrier(&[FULL, 0, 1]).await?;
+    policies::verify(planes.admin(FULL), &acknowledged).await.context("with a new store")
 }
 
 /// Appends to `file` until the file system has no free block.

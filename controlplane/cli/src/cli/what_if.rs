@@ -42,6 +42,9 @@ pub(super) struct WhatIf {
     /// Evaluate only this service; repeatable. The output formats wide, json and yaml then show its traffic by source
     #[arg(long = "service", value_name = "SERVICE.NAMESPACE")]
     services: Vec<ServiceId>,
+    /// Evaluate only the calls to this port [default: each service's worst port]
+    #[arg(long, value_name = "NUMBER")]
+    port: Option<u16>,
     /// Exit with status 1 if any service meets this condition after the change; repeatable
     #[arg(long, value_name = "CONDITION", value_enum, value_delimiter = ',')]
     fail_on: Vec<Condition>,
@@ -96,6 +99,7 @@ impl WhatIf {
             .with("demand", self.demand)
             .with("lostDemand", (self.lost_demand == LostDemand::Ends).then_some("ends"))
             .with("services", list(&self.services))
+            .with("port", self.port)
             .flag("detail", !self.services.is_empty());
         let mut documents = Map::new();
         for (key, file) in [("policy", &self.policy), ("topology", &self.topology)] {

@@ -48,6 +48,8 @@ pub struct Question {
     pub topology: Option<Arc<FullTopology>>,
     /// The services to evaluate; empty for all.
     pub services: Vec<ServiceId>,
+    /// The only dialed port to evaluate.
+    pub port: Option<u16>,
     /// Whether every service gets its localities and flows.
     pub detail: bool,
 }
@@ -118,7 +120,7 @@ fn predict(
     let mut totals = vec![BTreeMap::new(); cases.len()];
     let legs = Legs::new(&present, &client, &question.services, now);
     for id in services(inputs, question).into_iter().chain(legs.backends()).collect::<BTreeSet<_>>() {
-        let called = legs.of(&present, id, &client, is_dialed(id));
+        let called = legs.of_port(&present, id, &client, is_dialed(id), question.port);
         let called = called.iter().filter_map(|leg| {
             let service = |planner| Service::new(planner, now, leg, &legs, &context.exported, &overrides);
             Some((service(&present)?.evaluate(&Change::default(), None), service(&future)?))
@@ -138,6 +140,10 @@ fn predict(
             }
             case.services.push(prediction);
         }
+    }
+    if let Some(port) = question.port.filter(|_| cases.iter().all(|case| case.services.is_empty())) {
+        let error = format!("none of these services has the port {port}; `portolan services` lists their ports");
+        return Err(Error::NotFound(error));
     }
     cases.iter_mut().zip(totals).for_each(|(case, totals)| finish(case, totals));
     let mut assumptions = assumptions(inputs, question);

@@ -41,6 +41,7 @@ struct Options {
     demand: Option<f64>,
     lost_demand: LostDemand,
     services: String,
+    port: Option<u16>,
     detail: bool,
 }
 
@@ -88,6 +89,7 @@ impl Admin {
             demand: options.demand,
             lost_demand: options.lost_demand,
             services: list(&options.services)?,
+            port: options.port,
             detail: options.detail,
             ..Question::default()
         };

@@ -32,6 +32,11 @@ pub(super) fn endpoints<'a>(plans: &'a Plans, destination: &Locality) -> Option<
     plans.values().find_map(|served| served.endpoints.get(destination))
 }
 
+/// The destinations that get calls.
+pub(super) fn in_use(plans: &Plans) -> impl Iterator<Item = &Locality> {
+    plans.values().filter_map(|served| served.plan.priorities.first()).flatten().map(|it| &it.locality)
+}
+
 pub(super) fn ready(endpoints: &[Endpoint]) -> impl Iterator<Item = &Endpoint> {
     endpoints.iter().filter(|endpoint| endpoint.health == Health::Ready)
 }
@@ -69,8 +74,7 @@ impl Activity {
 
     /// Adds the destinations that the next step of `estimator` needs.
     pub(super) fn prepare(&mut self, plans: &Plans, estimator: &Estimator) {
-        let used = plans.values().filter_map(|served| served.plan.priorities.first()).flatten();
-        for locality in used.map(|it| &it.locality).chain(estimator.destinations()) {
+        for locality in in_use(plans).chain(estimator.destinations()) {
             if !self.destinations.contains_key(locality)
                 && let Some((planned, list)) = listed(plans).find(|(it, _)| it.locality == *locality)
             {

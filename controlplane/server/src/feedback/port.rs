@@ -21,7 +21,7 @@ use portolan_xds::lrs::feed::Batch;
 use portolan_xds::resources::name::ResourceName;
 use serde::{Deserialize, Serialize};
 
-use super::activity::{Activity, Plans, endpoints, listed, ready};
+use super::activity::{Activity, Plans, endpoints, in_use, listed, ready};
 
 /// A port without samples for this long, and without unhealthy paths, is idle.
 const IDLE_AFTER: Duration = Duration::from_secs(30);
@@ -168,7 +168,12 @@ impl Port {
             self.activity.iter_mut().for_each(|activity| activity.follow(&before, &self.served));
             self.all_probed = false;
         }
-        self.activity.iter_mut().for_each(|activity| activity.remote_loads_at.1 = false);
+        if let Some(activity) = &mut self.activity {
+            activity.remote_loads_at.1 = false;
+            if !in_use(&before).eq(in_use(&self.served)) {
+                activity.refusal.moved(now);
+            }
+        }
         self.next_step = now;
     }
 

@@ -12,8 +12,8 @@ use portolan_topology::names::Locality;
 const REPORT_DELAY: Duration = Duration::from_secs(2);
 /// How often each destination is probed while none answers.
 const RETRY: Duration = Duration::from_secs(10);
-/// For this long after an outage, a pause in the calls starts probes. The estimator does not yet know that the port is busy.
-const RELAPSE: Duration = Duration::from_secs(60);
+/// For this long after an outage or a move, a pause in the calls starts probes. The estimator knows of no calls there yet.
+const WATCH: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
 pub(super) struct Refusal {
@@ -22,7 +22,8 @@ pub(super) struct Refusal {
     last_success: Option<Duration>,
     /// Whether every destination has failed a probe since then.
     pub(super) is_total: bool,
-    last_total: Option<Duration>,
+    /// When that last held, or the plan last moved calls to other destinations.
+    last_doubt: Option<Duration>,
     /// When calls succeeded even so. Unless a later probe is answered, something blocks the control plane alone.
     contradicted: Option<Duration>,
 }
@@ -35,6 +36,10 @@ impl Refusal {
         }
     }
 
+    pub(super) fn moved(&mut self, now: Duration) {
+        self.last_doubt = Some(now);
+    }
+
     /// Whether `probe` shows that clients cannot connect either. A firewall may keep out the control plane alone. So without an
     /// earlier answer, only `refused` connections count, and only until a call has succeeded.
     fn has_failed(&self, probe: Probe, refused: bool) -> bool {
@@ -43,7 +48,7 @@ impl Refusal {
 
     pub(super) fn probed(&mut self, probe: Probe, refused: bool) {
         if probe.answered && self.since.is_none_or(|since| probe.started >= since) {
-            *self = Self { last_success: self.last_success, last_total: self.last_total, ..Self::default() };
+            *self = Self { last_success: self.last_success, last_doubt: self.last_doubt, ..Self::default() };
         } else if self.has_failed(probe, refused) && self.contradicted.is_none() {
             self.since.get_or_insert(probe.started);
         }
@@ -58,8 +63,8 @@ impl Refusal {
     ) -> Option<Locality> {
         self.is_total = false;
         let is_quiet = self.last_success.is_none_or(|at| now > at + REPORT_DELAY);
-        let may_relapse = is_quiet && self.since.is_none() && self.last_total.is_some_and(|at| now < at + RELAPSE);
-        if let Some(at) = self.contradicted.or(self.last_success.filter(|_| may_relapse)) {
+        let is_watched = is_quiet && self.since.is_none() && self.last_doubt.is_some_and(|at| now < at + WATCH);
+        if let Some(at) = self.contradicted.or(self.last_success.filter(|_| is_watched)) {
             let unprobed = destinations.find(|(_, probe, _)| probe.is_none_or(|it| it.started < at));
             return unprobed.map(|(to, ..)| to.clone());
         }
@@ -69,7 +74,7 @@ impl Refusal {
             probe.is_some_and(|probe| probe.started >= since && self.has_failed(probe, *refused))
         };
         self.is_total = !destinations.is_empty() && destinations.iter().all(has_failed);
-        self.last_total = self.is_total.then_some(now).or(self.last_total);
+        self.last_doubt = self.is_total.then_some(now).or(self.last_doubt);
         let (next, probe, _) = destinations.into_iter().min_by_key(|(_, probe, _)| probe.map(|probe| probe.started))?;
         probe.is_none_or(|probe| probe.started < since || now >= probe.started + RETRY).then(|| next.clone())
     }

@@ -1,6 +1,5 @@
 //! Whole control planes on loopback, and a bare ADS client.
 
-pub(crate) mod net;
 pub(crate) mod wait;
 
 use std::collections::BTreeMap;

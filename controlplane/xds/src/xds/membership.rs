@@ -1,13 +1,17 @@
 //! The gateway that an Envoy claims to belong to, and which of the gateway's resources it is served.
 
 use std::collections::BTreeMap;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::Context;
+use std::time::Duration;
 
 use envoy_types::pb::envoy::config::core::v3::Node;
 use portolan_core::gateway::objects::ObjectName;
 use portolan_core::networks::{ADDRESS_KEY, Destination, EnvoySpec, Platform};
 use portolan_federation::identity::SpiffeId;
 use portolan_topology::names::{ClusterName, ZoneName};
+use tokio::time::{Sleep, sleep};
 use tonic::Status;
 
 use super::clients::Identity;
@@ -21,6 +25,9 @@ use crate::resources::{Kind, Lookup};
 pub use crate::xds_common::GATEWAY;
 use crate::xds_common::metadata;
 use crate::xds_common::principal::Principal;
+
+/// A reconnecting Envoy sends all its requests at once, so they arrive within this time.
+const FIRST_REQUESTS: Duration = Duration::from_secs(10);
 
 /// A client's claim to belong to a gateway.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -82,8 +89,8 @@ impl Membership {
         };
         let platform = if let Role::Network(spec) = &self.role { Some(spec.platform) } else { None };
         let (resources, registration) = (resources.flatten(), envoys.register(self.role, zone, watcher));
-        let (keys, held) = (self.keys, Arc::default());
-        Box::new(Joined { resources, is_acked: false, keys, held, platform, registration, _watch: watch })
+        let (keys, held, opening) = (self.keys, Arc::default(), Some(Box::pin(sleep(FIRST_REQUESTS))));
+        Box::new(Joined { resources, is_acked: false, keys, held, opening, platform, registration, _watch: watch })
     }
 }
 
@@ -115,9 +122,16 @@ pub(super) struct Joined {
     pub(super) platform: Option<Platform>,
     /// The outbound ports that it had when it connected. Clients may still call them, so none gets another destination.
     held: Arc<BTreeMap<u16, Destination>>,
+    /// Ends after [`FIRST_REQUESTS`].
+    opening: Option<Pin<Box<Sleep>>>,
 }
 
 impl Joined {
+    /// Returns true once, when the Envoy has had time to request everything that it holds.
+    pub(super) fn has_just_opened(&mut self, cx: &mut Context<'_>) -> bool {
+        self.opening.take_if(|timer| timer.as_mut().poll(cx).is_ready()).is_some()
+    }
+
     /// The gateway's current resources, or `None` if they are not known yet.
     pub(super) fn resources(&self) -> Option<Arc<GatewayResources>> {
         self.resources.clone()

@@ -316,6 +316,11 @@ impl<V: Wire> State<V> {
             while let Poll::Ready(request) = poll_request(requests, cx) {
                 self.request(&request?)?;
             }
+            if self.membership.as_mut().is_some_and(|joined| joined.has_just_opened(cx)) {
+                self.protocol.expect_no_endpoints();
+                self.follow_gateway();
+                self.flush_at = self.flush_at.or(self.protocol.is_dirty().then(Instant::now));
+            }
             self.hear(cx)?;
             match self.flush_at {
                 Some(at) if at <= Instant::now() => self.flush(),

@@ -65,9 +65,26 @@ impl Legs {
         client: &Locality,
         dialed: bool,
     ) -> Vec<Leg> {
-        let mut legs: Vec<Leg> = self.by_backend.get(id).into_iter().flatten().cloned().collect();
-        if dialed || legs.is_empty() {
-            let all = numbers(planner, id);
+        self.of_port(planner, id, client, dialed, None)
+    }
+
+    /// Those of the calls that dial the port `only`, even if there are none now.
+    pub(in crate::catalog) fn of_port(
+        &self,
+        planner: &Planner,
+        id: &ServiceId,
+        client: &Locality,
+        dialed: bool,
+        only: Option<u16>,
+    ) -> Vec<Leg> {
+        let is_chosen = |leg: &&Leg| match &leg.routed {
+            Some(routed) => only.is_none_or(|port| port == routed.dialed.port),
+            None => only.is_none_or(|port| PortRef::Number(port) == leg.query.port),
+        };
+        let mut legs: Vec<Leg> = self.by_backend.get(id).into_iter().flatten().filter(is_chosen).cloned().collect();
+        if dialed || !self.by_backend.contains_key(id) {
+            let mut all = numbers(planner, id);
+            all.retain(|number| only.is_none_or(|port| port == *number));
             let called = all.iter().copied().filter(|port| planner.findings.is_called(&planner.inputs, id, *port));
             let mut ports: Vec<u16> = called.collect();
             if ports.is_empty() {

@@ -205,7 +205,7 @@ impl<V: Variant> Stream<V> {
     /// EDS subscription and each CDS request.
     ///
     /// With state of the world, a reconnecting Envoy drops each cluster that the first response omits, although its old
-    /// routes may still use it. An Envoy with Portolan's clusters always subscribes to their endpoints, so the first
+    /// routes may still use it. An Envoy subscribes to the endpoints of its services' clusters, so the first
     /// response waits for that request and includes those clusters. They are removed as usual, after the routes.
     pub fn set_clusters(&mut self, mut clusters: BTreeSet<Arc<str>>) -> Changes {
         if self.kinds[Kind::Cds as usize].subscription().may_lose_unnamed() {
@@ -218,6 +218,13 @@ impl<V: Variant> Stream<V> {
             clusters.extend(endpoints.acks.named().flat_map(|assignment| clusters_of(assignment)));
         }
         self.set_members(Kind::Cds, clusters)
+    }
+
+    /// Ends the wait of [`Stream::set_clusters`] if no endpoints were requested: an Envoy without a service never asks.
+    pub fn expect_no_endpoints(&mut self) {
+        if !self.kinds[Kind::Eds as usize].subscription().has_begun() {
+            self.kinds[Kind::Cds as usize].subscription_mut().forget_unnamed();
+        }
     }
 
     /// Sets the current state of a subscribed resource. Other names are ignored.

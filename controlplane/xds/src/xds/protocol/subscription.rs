@@ -65,6 +65,11 @@ impl Subscription {
         self.owed && self.comes_back
     }
 
+    /// Records that the client holds no unnamed resource that it still needs.
+    pub(in crate::xds) fn forget_unnamed(&mut self) {
+        self.comes_back = false;
+    }
+
     /// Returns and clears the `owed` flag.
     pub(in crate::xds) fn take_owed(&mut self) -> bool {
         std::mem::take(&mut self.owed)

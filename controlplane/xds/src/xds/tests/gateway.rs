@@ -161,6 +161,22 @@ async fn an_envoy_that_comes_back_keeps_a_cluster_until_its_old_route_has_left_i
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_envoy_that_comes_back_without_endpoints_is_answered() {
+    let plane = Plane::start();
+    plane.catalog.publish("checkout.shop", &served(&["10.0.0.1:80"]));
+    leads_to(&plane, "checkout");
+    let mut ads = plane.open().await;
+    ads.node = Some(envoy());
+    ads.subscribe(Kind::Cds, &[]).await;
+    ads.take(Kind::Cds, &[]).await;
+
+    let mut ads = plane.reopen(ads).await;
+    ads.node = Some(envoy());
+    ads.subscribe(Kind::Cds, &[]).await;
+    assert_eq!(ads.take(Kind::Cds, &[]).await.resources.len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_route_to_what_is_not_known_yet_is_not_said_yet() {
     let plane = Plane::start();
     let mut ads = DeltaAds::open(&plane).await;

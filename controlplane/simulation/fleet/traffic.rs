@@ -3,15 +3,16 @@
 use std::time::Duration;
 
 use super::replicas::{REPLICAS, others, publisher};
-use super::world::Fleet;
+use super::script::Fleet;
 
-#[test]
+tests![the_calls_at_a_follower_are_shown_by_other_replicas_and_clusters,];
+
 fn the_calls_at_a_follower_are_shown_by_other_replicas_and_clusters() {
-    let mut fleet = Fleet::unwatched(1, &REPLICAS);
+    let mut fleet = Fleet::unwatched(1, REPLICAS.len());
     let followers = others(publisher(&fleet));
-    fleet.call(followers[0], "checkout.shop:8080");
+    fleet.call(followers[0], "checkout.shop:80");
     fleet.pass(Duration::from_secs(35));
-    let rates = [followers[0], followers[1], "b"].map(|at| {
+    let rates = [followers[0], followers[1], "c1"].map(|at| {
         let measured = fleet.get(at, "/api/v1/dashboard/measured");
         assert_eq!(measured["unmeasured"], serde_json::json!([]), "{at}");
         measured["flows"][0]["rate"].as_f64().unwrap()
@@ -20,5 +21,5 @@ fn the_calls_at_a_follower_are_shown_by_other_replicas_and_clusters() {
 
     fleet.crash(followers[0]);
     fleet.pass(Duration::from_secs(30));
-    assert_eq!(fleet.get("b", "/api/v1/dashboard/measured")["unmeasured"], serde_json::json!(["a"]));
+    assert_eq!(fleet.get("c1", "/api/v1/dashboard/measured")["unmeasured"], serde_json::json!(["c0"]));
 }

@@ -1,4 +1,4 @@
-# Runs: the replica exits, because it cannot store a new Raft identity. It could serve policy from the voters meanwhile.
+# It cannot store a new Raft identity, and serves policy from the voters meanwhile.
 seed: 1
 clusters:
   - {"region":0,"replicas":1,"voter":true}
