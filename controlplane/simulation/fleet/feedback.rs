@@ -237,7 +237,7 @@ fn an_unreachable_gateway_loses_its_share() {
     let mut clusters = clusters(1);
     (clusters[1].network, clusters[1].hand_written) = (1, true);
     let mut fleet = Fleet::of(45, clusters);
-    fleet.until("the fleet is whole", Fleet::is_whole);
+    fleet.pass(seconds(5));
     let caller = fleet.call("c0", PORT);
     fleet.request("c0", "POST", "/api/v1/overrides/drains", r#"{"scope": {"region": "r0"}}"#);
     fleet.pass(seconds(15));

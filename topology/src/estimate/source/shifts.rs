@@ -55,13 +55,14 @@ impl Relapse {
 }
 
 impl Paths {
-    /// The destinations to which the planner may move calls from a degraded path, nearest first.
+    /// The destinations to which the planner may move calls from a degraded path, nearest first. A partly drained one counts
+    /// while it has a share.
     pub(super) fn allowed(&self, scope: &Scope<'_>) -> Vec<Locality> {
         let allowed = scope.source.plan.by_tier().into_iter().filter(|planned| {
             planned.ready > 0
                 && !planned.unhealthy
                 && !matches!(planned.tier, Tier::Weighted { .. })
-                && !matches!(planned.because, Reason::Drained { .. })
+                && (planned.share > 0.0 || !matches!(planned.because, Reason::Drained { .. }))
                 && (planned.tier != Tier::Distant || self.region_fails)
         });
         allowed.map(|planned| planned.locality.clone()).collect()

@@ -1,4 +1,4 @@
-# CallsSucceed: 21 s after a partly drained region began to fail every call, it still gets 91% of them.
+# Path health must count the zones of a partial drain, also without failover targets.
 seed: 20148
 clusters:
   - {"region":0,"replicas":1,"voter":true,"network":0}
