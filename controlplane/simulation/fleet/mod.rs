@@ -10,11 +10,13 @@ macro_rules! tests {
 mod caller;
 mod clocks;
 mod drains;
+mod exchange;
 mod feedback;
 mod outages;
 mod overrides;
 mod partitions;
 mod policy;
+mod relays;
 mod replicas;
 mod script;
 mod traffic;
@@ -41,11 +43,13 @@ pub fn tests() -> Vec<Test> {
     [
         clocks::TESTS,
         drains::TESTS,
+        exchange::TESTS,
         feedback::TESTS,
         outages::TESTS,
         overrides::TESTS,
         partitions::TESTS,
         policy::TESTS,
+        relays::TESTS,
         replicas::TESTS,
         traffic::TESTS,
         verdicts::TESTS,

@@ -185,7 +185,7 @@ impl Fleet {
     }
 
     /// `None` unless that replica is ready.
-    fn federation(&self, of: &str) -> Option<Arc<Federation>> {
+    pub fn federation(&self, of: &str) -> Option<Arc<Federation>> {
         Some(self.replica(of).state.parts.borrow().as_ref()?.1.clone())
     }
 
@@ -329,7 +329,11 @@ impl Fleet {
 
     /// Kills the replica `of`. A watcher that is connected to it ends.
     pub fn crash(&mut self, of: &str) {
-        self.watchers.get(&host_of(of)).filter(|it| it.0.state.replica.get().is_some()).into_iter().for_each(Caller::leave);
+        self.watchers
+            .get(&host_of(of))
+            .filter(|it| it.0.state.replica.get().is_some())
+            .into_iter()
+            .for_each(Caller::leave);
         self.apply(&Event::Restart {
             cluster: cluster_of(of),
             replica: replica_of(of),

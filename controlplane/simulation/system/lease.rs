@@ -51,6 +51,11 @@ impl SimLease {
         PublisherFrom::Given { standing: receiver, identity }
     }
 
+    /// Makes a replica that does not run its holder, as of `now`.
+    pub fn give_away(&self, now: Duration) {
+        *self.held.lock() = Some(("nobody".to_owned(), now));
+    }
+
     /// Tries to acquire or renew the Lease as `us`. Returns the holder, or `None` if the Lease is unreachable.
     fn ask(&self, node: &NodeName, us: &str) -> Option<String> {
         if self.cut.lock().contains(node.as_str()) {

@@ -1,4 +1,4 @@
-//! Whole federations, on loopback and in simulated time.
+//! Whole federations on loopback.
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 #![allow(unreachable_pub, reason = "a test binary exports nothing")]
@@ -9,4 +9,3 @@ mod federation;
 mod formation;
 mod kill;
 mod lists;
-mod simulation;
