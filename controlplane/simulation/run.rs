@@ -88,12 +88,16 @@ impl Run {
             if self.now() < self.rolled_back_until && self.is_a_voter_unreachable() {
                 self.oracle.ledger = None;
             }
-            if self.system.has_faults() || self.oracle.ledger.is_none() || !self.lost_disks.is_empty() {
-                self.last_fault = self.now();
-            }
+            self.note_faults();
             self.oracle.check(&self.system)?;
         }
         Ok(())
+    }
+
+    fn note_faults(&mut self) {
+        if self.system.has_faults() || self.oracle.ledger.is_none() || !self.lost_disks.is_empty() {
+            self.last_fault = self.now();
+        }
     }
 
     /// Whether a rolled-back voter may fail to reach another one. The group may then continue without some writes.
@@ -201,6 +205,7 @@ impl Run {
         let (tag, (namespace, name)) = (self.tag(), documents::policy_name(target));
         let (key, version) = ((namespace.to_owned(), name.clone()), policy.map(|_| format!("{tag}ms")));
         let (before, began) = (self.oracle.ledger.clone(), self.now());
+        self.note_faults();
         self.oracle.ledger.iter_mut().for_each(|ledger| ledger.record(key.clone(), version.clone(), false));
         let response = match policy {
             Some(policy) => self.request(at, "POST policies", &documents::policy(target, policy, tag).to_string())?,

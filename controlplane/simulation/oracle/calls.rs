@@ -337,7 +337,7 @@ impl Caller<'_> {
             let to = group.locality.cluster;
             let is_offered = to == own || (self.is_exported(to) && file.lists(to));
             let is_ready = |pod: &Pod| {
-                let locality = self.world.seen_from(own, self.world.seen_from(pod.locality.cluster, pod.locality));
+                let locality = self.world.seen_from(own, pod.locality);
                 pod.removed.is_none() && pod.state.is_ready() && locality == group.locality && is_offered
             };
             for address in &group.healthy {

@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::report::Limit::{AfterLastEvent, Lasting};
 use super::report::{Excuse, Invariant, Report};
 use super::rules::{covers, list};
-use crate::history::{Call, Name, PORTS};
+use crate::history::{Call, Name, PORTS, split};
 use crate::system::System;
 use crate::system::balancer::{Flow, flows, success};
 use crate::system::client::Client;
@@ -33,6 +33,13 @@ fn host((cluster, number): (usize, usize)) -> String {
 fn outage_name(call: &Call) -> Option<String> {
     let suffix = if call.name.is_federated() { "" } else { ".svc.cluster.local" };
     (call.name != Name::Pod).then(|| format!("{}{suffix}:{}", call.service, PORTS[call.port].1))
+}
+
+/// Whether `message` says that the backend of the ingress gateway which makes `call` is missing.
+fn names_backend(call: &Call, message: &str) -> bool {
+    let ((name, namespace), port) = (split(&call.service), PORTS[call.port].1);
+    call.name == Name::Ingress
+        && message.ends_with(&format!("ServiceImport {namespace}/{name} with port {port} not found"))
 }
 
 impl Observed<'_> {
@@ -61,9 +68,13 @@ impl Observed<'_> {
                     continue;
                 }
                 let is_about = |it: &&Value| at.0 == from || it["cluster"] == format!("c{from}");
-                let listed = list(&shown.status[if at.0 == from { "problems" } else { "incidents" }]).iter();
+                let keys = if at.0 == from { &["problems", "gatewayTroubles"][..] } else { &["incidents"] };
+                let listed = keys.iter().flat_map(|key| list(&shown.status[key]));
                 let messages = Vec::from_iter(listed.filter(is_about).filter_map(|it| it["message"].as_str()));
-                if !messages.iter().any(|message| message.starts_with(&format!("{name} "))) {
+                if !messages
+                    .iter()
+                    .any(|message| message.starts_with(&format!("{name} ")) || names_backend(&client.call, message))
+                {
                     let detail = format!("all calls to {name} from c{from} fail, and it shows {messages:?}");
                     report.needs_reading = true;
                     report.find(

@@ -168,8 +168,10 @@ impl Planner {
         let feedback = self.findings.feedback(&self.inputs, key, policy.modes);
         let mut local_demand = self.findings.local_demand(&self.inputs, &key.service);
         if key.scope == NameScope::Cluster {
-            // This view has one cluster, and all of that cluster's calls compete for it.
+            // The plans of the federated name leave room for these calls. Those that a gateway forwards have no zone, and are
+            // federated calls themselves, so they compete with the others.
             let demand = &mut assembled.view.demand;
+            demand.retain(|_, _| key.client.zone.is_none());
             for (source, rate) in std::mem::take(&mut local_demand) {
                 *demand.entry(source).or_default() += rate;
             }

@@ -126,6 +126,19 @@ pub struct Trouble {
 }
 
 impl Statuses {
+    /// A sentence for each route of a Gateway that leads to a missing backend. Its Envoys fail those requests themselves.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn missing_backends(&self) -> Vec<String> {
+        let of_route = |((kind, name), parents): (&(RouteKind, ObjectName), &Vec<ParentStatus>)| {
+            let gateways =
+                parents.iter().filter(|it| it.parent.object.kind.as_deref().is_none_or(|it| it == "Gateway"));
+            let missing = gateways.flat_map(|it| &it.conditions).find(|it| it.reason == "BackendNotFound")?;
+            Some(format!("{name} ({}) of a gateway fails requests: {}", kind.name(), missing.message))
+        };
+        self.routes.iter().filter_map(of_route).collect()
+    }
+
     /// All failing conditions, ordered by object.
     #[must_use]
     pub fn troubles(&self) -> Vec<Trouble> {

@@ -24,6 +24,7 @@ const LASTING_MS: u64 = 5_000;
 
 const PATH_AVOIDED: &str = "path_avoided";
 const PATH_UNHEALTHY: &str = "path_unhealthy";
+const BACKEND_MISSING: &str = "backend_missing";
 /// The kind of the last entry of a list that is too long.
 const MORE: &str = "more";
 
@@ -82,7 +83,10 @@ impl Admin {
             PathState::Suspect => status.for_ms >= LASTING_MS,
             state => matches!(state, PathState::Degraded | PathState::Unreachable),
         });
-        list(&self.cluster, stale, problems, group(paths.collect()), self.policy.now())
+        let now = self.policy.now();
+        let missing = self.gateways.borrow().missing_backends();
+        let missing = missing.iter().map(|message| Incident::new(self.cluster.clone(), BACKEND_MISSING, message, now));
+        list(&self.cluster, stale, problems, group(paths.collect()), now).into_iter().chain(missing).collect()
     }
 }
 

@@ -15,7 +15,6 @@ use portolan_core::catalog::{Demand, Subscription};
 use portolan_core::overrides::Mechanism;
 use portolan_core::tasks::changed;
 use portolan_federation::exchange::Entries;
-use portolan_federation::fleet::POLICY_FEEDBACK_FIELDS;
 use portolan_topology::changes::put;
 use portolan_topology::estimate::{PathState, PathStatus, STEP, Zones};
 use portolan_topology::names::{Locality, ServiceId, ZoneName};
@@ -48,6 +47,8 @@ const SHOW_EVERY: Duration = Duration::from_secs(1);
 
 /// How often the calls that leave their region are measured.
 const OUTFLOWS_EVERY: Duration = Duration::from_secs(2);
+/// The only release that plans without load reports.
+const WITHOUT_FEEDBACK: &str = "0.1.0";
 
 type LocalDemand = BTreeMap<ServiceId, Vec<(Option<ZoneName>, f64)>>;
 
@@ -185,7 +186,8 @@ impl Stage {
         let Inputs { catalog, federation, defaults, overrides, .. } = &self.inputs;
         let fleet = federation.fleet().borrow().clone();
         let mut builds = fleet.clusters.values().filter_map(|cluster| cluster.build.as_ref());
-        let old_cluster = builds.any(|build| !build.features.contains(POLICY_FEEDBACK_FIELDS));
+        // The features would not tell: a cluster advertises none while one of its replicas has not reported.
+        let old_cluster = builds.any(|build| build.versions.contains(WITHOUT_FEEDBACK));
         let overrides = overrides.active().borrow().clone();
         catalog.set_controls(Controls { defaults: *defaults, old_cluster, overrides });
     }

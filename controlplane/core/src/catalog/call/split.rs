@@ -61,9 +61,9 @@ pub(in crate::catalog) fn follow(stable: &Plan, own: &Plan, policy: &Effective) 
                 borrowed.extend(lent.clone().map(|it| it.locality.clone()));
                 lent.collect()
             });
-            let scale = weight(&theirs) / weight(&taken);
-            entries.extend(taken.into_iter().map(|it| PlannedLocality {
-                weight: NonZeroU32::new((scale * f64::from(it.weight.get())).round() as u32).unwrap_or(NonZeroU32::MIN),
+            let weights = scaled(&taken, &theirs);
+            entries.extend(taken.into_iter().zip(weights).map(|(it, weight)| PlannedLocality {
+                weight: NonZeroU32::new(weight.round() as u32).unwrap_or(NonZeroU32::MIN),
                 share: 0.0,
                 because: theirs[0].because.clone(),
                 ..it.clone()
@@ -81,6 +81,21 @@ pub(in crate::catalog) fn follow(stable: &Plan, own: &Plan, policy: &Effective) 
     let standby = |it: &PlannedLocality| PlannedLocality { share: 0.0, ..it.clone() };
     priorities.extend(standbys.map(|entries| entries.into_iter().map(standby).collect()));
     (with(priorities), borrowed)
+}
+
+/// The weights at which the canary's entries in a cluster get as much as the stable backend's do there. One that is being
+/// drained keeps its share if the others can take the rest.
+fn scaled(own: &[&PlannedLocality], stable: &[&PlannedLocality]) -> Vec<f64> {
+    let share = |entries: &[&PlannedLocality]| entries.iter().map(|it| it.share).sum::<f64>();
+    let is_leaving = |it: &PlannedLocality| match it.because {
+        Reason::Ramping { from, to } => to < from,
+        _ => matches!(it.because, Reason::Drained { .. }) && it.share > 0.0,
+    };
+    let keeps = share(own) < share(stable) && !own.iter().all(|it| is_leaving(it));
+    let kept = |it: &PlannedLocality| (keeps && is_leaving(it)).then(|| weight(stable) * it.share / share(stable));
+    let rest = Vec::from_iter(own.iter().copied().filter(|it| kept(it).is_none()));
+    let scale = (weight(stable) - own.iter().filter_map(|it| kept(it)).sum::<f64>()) / weight(&rest);
+    own.iter().map(|it| kept(it).unwrap_or(scale * f64::from(it.weight.get()))).collect()
 }
 
 /// Whether the canary has no ready pod in the client's cluster, for a reason that does not affect the stable backend.
