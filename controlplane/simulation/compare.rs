@@ -209,8 +209,9 @@ impl Run {
         for client in self.federated_clients() {
             let (call, change) = (&client.call, if lose { "lose" } else { "drain" });
             let mut others = self.system.clients.values().filter(|it| it.call.service == call.service);
-            let is_mixed =
-                others.any(|it| self.is_unmatched(it) || (it.call.name == Name::Pod && it.locality == client.locality));
+            let route = |it: &Client| self.system.world.lock().route_of(&it.call);
+            let is_named_apart = |it: &Client| it.call.name == Name::Pod || (it.call.port != call.port && route(it) != route(&client));
+            let is_mixed = others.any(|it| self.is_unmatched(it) || (it.locality == client.locality && is_named_apart(it)));
             if self.oracle.report.excuse(Excuse::WorstName, is_mixed) {
                 continue;
             }

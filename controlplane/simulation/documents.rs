@@ -106,9 +106,9 @@ fn gateway_objects(world: &World, cluster: usize) -> Vec<Value> {
     let version = "gateway.networking.k8s.io/v1";
     let reference =
         |name: &str| name.split_once('/').map(|(namespace, name)| json!({"namespace": namespace, "name": name}));
-    let gateway = |name: &str| {
+    let gateway = |name: &str, port: u16| {
         let allowed = json!({"namespaces": {"from": "All"}});
-        let listener = json!({"name": "calls", "port": INBOUND_PORT, "protocol": "HTTP", "allowedRoutes": allowed});
+        let listener = json!({"name": "calls", "port": port, "protocol": "HTTP", "allowedRoutes": allowed});
         let spec = json!({"gatewayClassName": "portolan", "listeners": [listener]});
         json!({"apiVersion": version, "kind": "Gateway", "metadata": reference(name), "spec": spec})
     };
@@ -124,10 +124,10 @@ fn gateway_objects(world: &World, cluster: usize) -> Vec<Value> {
         let (name, group) = (ingress(service, *port), "multicluster.x-k8s.io");
         let backend =
             json!({"group": group, "kind": "ServiceImport", "name": split(service).0, "port": PORTS[*port].1});
-        items.extend([gateway(&name), route(&name, service, backend)]);
+        items.extend([gateway(&name, 8080), route(&name, service, backend)]);
     }
     if world.clusters[cluster].hand_written && !world.envoys.is_empty() {
-        items.push(gateway(HAND_WRITTEN));
+        items.push(gateway(HAND_WRITTEN, INBOUND_PORT));
         let services = world.services.iter().filter(|(at, service)| *at == cluster && !service.contains("-canary"));
         items.extend(services.map(|(_, it)| route(HAND_WRITTEN, it, json!({"name": split(it).0, "port": PORTS[0].1}))));
     }

@@ -15,7 +15,7 @@ const UNTIL_HEALED: u64 = 86_400;
 
 /// Draws the events of one feature. To add a feature, add a function here.
 type Feature = fn(&mut Draw) -> Vec<Event>;
-const FEATURES: [Feature; 24] = [
+const FEATURES: [Feature; 25] = [
     Draw::deployment,
     Draw::pod_fault,
     Draw::export,
@@ -38,6 +38,7 @@ const FEATURES: [Feature; 24] = [
     Draw::edit,
     Draw::partial_fault,
     Draw::overload,
+    Draw::outage,
     Draw::fault_without_control_plane,
     Draw::write_around_fault,
 ];
@@ -141,6 +142,14 @@ impl Draw {
         self.one_of(&[Scope::Region(region), Scope::Cluster(cluster), Scope::Zone(region, zone)])
     }
 
+    /// The cluster of a client, and a scope that it is in.
+    fn scope_of_client(&mut self) -> (usize, Scope) {
+        let Call { cluster, zone, .. } = self.one_of(&self.calls.clone());
+        let Cluster { region, one_zone, .. } = self.clusters[cluster];
+        let zone = Scope::Zone(region, if one_zone { 0 } else { zone });
+        (cluster, self.one_of(&[Scope::Region(region), Scope::Cluster(cluster), zone, zone]))
+    }
+
     fn setup(&mut self) -> Vec<Event> {
         let mut events = vec![Event::Latency { milliseconds: self.one_of(&[2, 20]) }];
         for service in self.services {
@@ -228,6 +237,18 @@ impl Draw {
         [Vec::from_iter(stated), vec![limit], self.demand()].concat()
     }
 
+    /// All pods of a service fail, and then a client or its control plane starts.
+    fn outage(&mut self) -> Vec<Event> {
+        let client = self.rng.random_range(0..self.calls.len());
+        let (call, state) = (self.calls[client].clone(), self.one_of(&[PodState::Unready, PodState::Refusing, PodState::Failing]));
+        let fail = |cluster| Event::Pods { service: Some(call.service.clone()), scope: Scope::Cluster(cluster), state };
+        let faults = Vec::from_iter((0..self.clusters.len()).map(fail));
+        let wipe = |replica| Event::Restart { cluster: call.cluster, replica, how: Stop::Wiped, seconds: 3 };
+        let wipes = (0..self.clusters[call.cluster].replicas).map(wipe).collect();
+        let again = vec![Event::Leave { client }, Event::Call { client, call: call.clone(), rate: 100 }];
+        [faults, self.one_of(&[wipes, again]), vec![Event::Settle]].concat()
+    }
+
     fn fault_without_control_plane(&mut self) -> Vec<Event> {
         let (cluster, state) =
             (self.one_of(&self.calls.clone()).cluster, self.one_of(&[PodState::Unready, PodState::Refusing]));
@@ -260,6 +281,7 @@ impl Draw {
         }
         let route = |it: &mut Self| Route { canary_percent: it.one_of(&[0, 10, 20, 40]), primary: it.rng.random() };
         events.push(Event::Route { service, route: self.maybe(0.85, route) });
+        events.extend(self.maybe(0.3, |it| Event::Pods { service: None, scope: it.scope_of_client().1, state: PodState::Failing }));
         events
     }
 
@@ -279,7 +301,13 @@ impl Draw {
 
     fn client_fault(&mut self) -> Vec<Event> {
         let how = self.one_of(&[Misbehavior::Stalls, Misbehavior::Rejects, Misbehavior::Exaggerates]);
-        vec![Event::Misbehave { client: self.rng.random_range(0..self.calls.len()), how }]
+        let client = self.rng.random_range(0..self.calls.len());
+        // Its neighbor must not suffer.
+        let neighbor = self.maybe(0.5, |it| {
+            it.calls.push(it.calls[client].clone());
+            Event::Call { client: it.calls.len() - 1, call: it.calls[client].clone(), rate: 100 }
+        });
+        neighbor.into_iter().chain([Event::Settle, Event::Misbehave { client, how }]).collect()
     }
 
     fn replica_fault(&mut self) -> Vec<Event> {
@@ -302,8 +330,9 @@ impl Draw {
         if std::mem::replace(&mut self.has_ramp, true) {
             return self.drain();
         }
-        let restart = self.maybe(0.7, |it| (it.cluster(), it.one_of(&[Stop::Graceful, Stop::Kill, Stop::PowerCut])));
-        vec![Event::Heal, Event::Ramp { scope: self.scope(), seconds: 120, restart }]
+        let (cluster, scope) = self.scope_of_client();
+        let restart = self.maybe(0.8, |it| (cluster, it.one_of(&[Stop::Graceful, Stop::Kill, Stop::PowerCut, Stop::Wiped])));
+        vec![Event::Heal, Event::Ramp { scope, seconds: 120, restart }]
     }
 
     fn policy(&mut self) -> Vec<Event> {

@@ -110,10 +110,9 @@ impl Caller<'_> {
     fn is_usable(&self, to: Locality) -> bool {
         let (own, call) = (self.client.locality, &self.client.call);
         let route = self.world.route_of(call);
-        // A hand-written gateway has routes for the first port, and for the Service's own names with its namespace.
         let is_admitted = self.world.share_network(own.cluster, to.cluster)
             || !self.world.clusters[to.cluster].hand_written
-            || (call.port == 0 && call.name != Name::Short && route.is_none_or(|it| !it.primary));
+            || (self.is_routed_by_hand() && route.is_none_or(|it| !it.primary));
         let is_allowed = if route.is_some() { self.rules.allows_backend(to) } else { self.rules.allows(to) };
         // A service that is not exported stays in its cluster, and is not offered to others.
         let is_offered = to.cluster == own.cluster || (self.is_exported(to.cluster) && self.is_exported(own.cluster));
@@ -123,6 +122,11 @@ impl Caller<'_> {
             && self.has_port(to.cluster)
             && self.is_sound(to)
             && self.world.carries(own.cluster, to.cluster)
+    }
+
+    /// A hand-written gateway has routes for the first port, and for the Service's names with its namespace.
+    fn is_routed_by_hand(&self) -> bool {
+        self.client.call.port == 0 && self.client.call.name != Name::Short
     }
 
     fn has_port(&self, cluster: usize) -> bool {
@@ -344,7 +348,9 @@ impl Caller<'_> {
                 let is_current = match self.world.envoys.get(&address.ip()) {
                     Some(envoy) => {
                         let of = envoy.locality.cluster;
-                        let is_meant = of == own || self.world.clusters[of].hand_written;
+                        // A gateway without an Envoy is assumed to admit everything.
+                        let is_unknown = self.world.envoys_of(of).all(|(_, it)| it.state != EnvoyState::Running);
+                        let is_meant = of == own || (self.world.clusters[of].hand_written && (self.is_routed_by_hand() || is_unknown));
                         (is_meant || report.excuse(Excuse::LostGatewayState, self.assumes_gateway(of)))
                             && self.own_pods().any(|(_, pod)| is_ready(pod))
                     }
@@ -395,7 +401,9 @@ impl Caller<'_> {
 
     /// `was_home`: it has been home since the last event that may move it.
     pub fn report_away(&self, was_home: bool, report: &mut Report) {
-        if was_home {
+        let mut clients = self.system.clients.values().filter(|it| it.call.service == self.client.call.service);
+        let is_tried = *self.rules.field("pathHealth") == "Enforce" && clients.any(|it| it.call.streams > 0);
+        if was_home && !report.excuse(Excuse::NewStreams, is_tried) {
             report.find(Invariant::Home, format!("{} left", self.subject()), Lasting(3), self.describe());
         } else {
             // A hold-down grows to 4 minutes, and a path that failed is tested for up to 10.

@@ -40,6 +40,7 @@ pub enum Excuse {
     FailoverTargets,
     Observed,
     Steps,
+    NewStreams,
     WorstName,
 }
 

@@ -17,6 +17,8 @@ pub struct Flow<'a> {
     /// The fraction of all the client's calls.
     pub share: f64,
     pub response: Response,
+    /// The fraction of these that single silent Envoys of a hand-written gateway lose. They are the endpoints of one path.
+    pub swallowed: f64,
     /// The pods that get these calls directly, in equal parts.
     pub pods: Vec<IpAddr>,
     /// For a cluster on another network, where each of its Envoys sends them. The shares are fractions of this flow.
@@ -34,7 +36,7 @@ impl Flow<'_> {
     /// The fraction of all the client's calls that fails on a path which fails at least nine in ten.
     pub fn outage(&self) -> f64 {
         let Response { success, .. } = self.response;
-        let stopped = 1.0 - self.onward.iter().map(|(_, hop)| hop.share - hop.outage()).sum::<f64>();
+        let stopped = 1.0 - self.swallowed - self.onward.iter().map(|(_, hop)| hop.share - hop.outage()).sum::<f64>();
         self.share
             * if success <= 0.1 {
                 1.0 - success
@@ -81,7 +83,7 @@ impl<'a> Hop<'a, '_> {
         for backend in backends {
             let usable = backend.groups.iter().filter(|group| group.weight > 0.0).filter_map(|group| {
                 let (response, pods, onward) = Default::default();
-                let flow = Flow { backend, group, share: 0.0, response, pods, onward };
+                let flow = Flow { backend, group, share: 0.0, response, swallowed: 0.0, pods, onward };
                 if self.world.envoys.contains_key(&group.healthy.first()?.ip()) {
                     self.call_envoys(flow)
                 } else {
@@ -121,6 +123,7 @@ impl<'a> Hop<'a, '_> {
         for (address, envoy, is_silent) in &connected {
             if *is_silent {
                 flow.response.latency += part * self.deadline();
+                flow.swallowed += if self.world.clusters[envoy.locality.cluster].hand_written { part } else { 0.0 };
                 continue;
             }
             let last = self.last_envoys(*address, envoy, &flow);
