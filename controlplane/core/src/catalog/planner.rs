@@ -168,14 +168,9 @@ impl Planner {
         let feedback = self.findings.feedback(&self.inputs, key, policy.modes);
         let mut local_demand = self.findings.local_demand(&self.inputs, &key.service);
         if key.scope == NameScope::Cluster {
-            // The plans of the federated name leave room for these calls. Those that a gateway forwards have no zone, and are
-            // federated calls themselves, so they compete with the others.
-            let demand = &mut assembled.view.demand;
-            demand.retain(|_, _| key.client.zone.is_none());
-            for (source, rate) in std::mem::take(&mut local_demand) {
-                *demand.entry(source).or_default() += rate;
-            }
-            demand.retain(|source, _| source.cluster == key.client.cluster);
+            // The plans of the federated name leave room for these calls, so only they count here.
+            assembled.view.demand = std::mem::take(&mut local_demand);
+            assembled.view.demand.retain(|source, _| source.cluster == key.client.cluster);
             // These calls have nowhere else to go, so they need no entry in `clusterWeights`.
             let is_own = |it: &WeightedCluster| it.cluster == key.client.cluster && it.weight > 0;
             policy.locality.cluster_weights.take_if(|weights| !weights.iter().any(is_own));
