@@ -210,8 +210,10 @@ impl Run {
             let (call, change) = (&client.call, if lose { "lose" } else { "drain" });
             let mut others = self.system.clients.values().filter(|it| it.call.service == call.service);
             let route = |it: &Client| self.system.world.lock().route_of(&it.call);
-            let is_named_apart = |it: &Client| it.call.name == Name::Pod || (it.call.port != call.port && route(it) != route(&client));
-            let is_mixed = others.any(|it| self.is_unmatched(it) || (it.locality == client.locality && is_named_apart(it)));
+            let is_named_apart =
+                |it: &Client| it.call.name == Name::Pod || (it.call.port != call.port && route(it) != route(&client));
+            let is_mixed =
+                others.any(|it| self.is_unmatched(it) || (it.locality == client.locality && is_named_apart(it)));
             if self.oracle.report.excuse(Excuse::WorstName, is_mixed) {
                 continue;
             }

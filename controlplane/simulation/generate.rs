@@ -240,7 +240,8 @@ impl Draw {
     /// All pods of a service fail, and then a client or its control plane starts.
     fn outage(&mut self) -> Vec<Event> {
         let client = self.rng.random_range(0..self.calls.len());
-        let (call, state) = (self.calls[client].clone(), self.one_of(&[PodState::Unready, PodState::Refusing, PodState::Failing]));
+        let (call, state) =
+            (self.calls[client].clone(), self.one_of(&[PodState::Unready, PodState::Refusing, PodState::Failing]));
         let fail = |cluster| Event::Pods { service: Some(call.service.clone()), scope: Scope::Cluster(cluster), state };
         let faults = Vec::from_iter((0..self.clusters.len()).map(fail));
         let wipe = |replica| Event::Restart { cluster: call.cluster, replica, how: Stop::Wiped, seconds: 3 };
@@ -281,7 +282,11 @@ impl Draw {
         }
         let route = |it: &mut Self| Route { canary_percent: it.one_of(&[0, 10, 20, 40]), primary: it.rng.random() };
         events.push(Event::Route { service, route: self.maybe(0.85, route) });
-        events.extend(self.maybe(0.3, |it| Event::Pods { service: None, scope: it.scope_of_client().1, state: PodState::Failing }));
+        events.extend(self.maybe(0.3, |it| Event::Pods {
+            service: None,
+            scope: it.scope_of_client().1,
+            state: PodState::Failing,
+        }));
         events
     }
 
@@ -331,7 +336,8 @@ impl Draw {
             return self.drain();
         }
         let (cluster, scope) = self.scope_of_client();
-        let restart = self.maybe(0.8, |it| (cluster, it.one_of(&[Stop::Graceful, Stop::Kill, Stop::PowerCut, Stop::Wiped])));
+        let restart =
+            self.maybe(0.8, |it| (cluster, it.one_of(&[Stop::Graceful, Stop::Kill, Stop::PowerCut, Stop::Wiped])));
         vec![Event::Heal, Event::Ramp { scope, seconds: 120, restart }]
     }
 

@@ -13,7 +13,7 @@ use crate::system::envoy::{Forwarding, INBOUND_PORT};
 /// A replaced pod serves for this many more seconds, as with a `preStop` hook.
 const GRACE: u64 = 5;
 /// How long a control plane may take to read a change of its manifests.
-const NOTICE: u64 = 3;
+pub const NOTICE: u64 = 3;
 /// How long a zone still expects its former pods after a scale-down.
 const PEAK: u64 = 20;
 

@@ -11,10 +11,12 @@ use crate::system::balancer::{Flow, flows, success};
 use crate::system::client::Client;
 use crate::system::replica::Shown;
 use crate::system::resources::{Backend, Group};
-use crate::world::{Pod, World};
+use crate::world::{NOTICE, Pod, World};
 
 /// Path health may spend a few calls on tests of a faulty path.
 const TOLERANCE: f64 = 0.03;
+/// The seconds for which the pods of a cluster that has removed them all are a last resort.
+const LAST_RESORT: u64 = 60;
 /// The seconds in which the steps of path health must leave a partial fault.
 const STEPS: u64 = 90;
 
@@ -136,7 +138,10 @@ impl Caller<'_> {
     fn is_sound(&self, to: Locality) -> bool {
         let mut there = self.world.started(&self.client.call.service).filter(|pod| pod.locality == to).peekable();
         let limit = self.world.limits.get(&self.client.call.service).map(|limit| f64::from(limit.per_second));
-        there.peek().is_some() && there.all(|pod| pod.state == PodState::Healthy) && self.fits(to, limit)
+        // The calls to a Pod's name are not spread over its zone.
+        let is_hot =
+            limit.is_some() && self.callers().any(|it| it.call.name == Name::Pod && it.call.cluster == to.cluster);
+        there.peek().is_some() && there.all(|pod| pod.state == PodState::Healthy) && self.fits(to, limit) && !is_hot
     }
 
     /// Whether `to` is in the client's region, or in one of its named failover targets.
@@ -154,8 +159,7 @@ impl Caller<'_> {
     /// Whether the pods in `to` could take all calls to the service at the default target utilization, if `each` is their limit.
     fn fits(&self, to: Locality, each: Option<f64>) -> bool {
         let service = &self.client.call.service;
-        let demand: u32 =
-            self.system.clients.values().filter(|it| it.call.service == *service).map(|it| it.rate.get()).sum();
+        let demand: u32 = self.callers().map(|it| it.rate.get()).sum();
         let pods = self.world.started(service).filter(|pod| pod.locality == to).count() as f64;
         each.is_none_or(|each| 0.8 * each * pods >= f64::from(demand))
     }
@@ -250,7 +254,7 @@ impl Caller<'_> {
             return;
         }
         let allowed = self.broken_canary() + TOLERANCE;
-        let is_partial = self.outage() <= allowed && !self.is_overload_foreseen();
+        let is_partial = (self.outage() <= allowed || self.spares_a_neighbor()) && !self.is_overload_foreseen();
         let is_observed = is_partial && *self.rules.field("pathHealth") != "Enforce";
         let excuse =
             excuse.or((failed <= allowed).then_some(Excuse::BrokenCanary)).or(is_observed.then_some(Excuse::Observed));
@@ -272,15 +276,34 @@ impl Caller<'_> {
         1.0 - self.flows().iter().map(|flow| flow.share - flow.outage()).sum::<f64>()
     }
 
+    /// Whether a client with a later deadline succeeds on the same paths, which then fail only some calls.
+    fn spares_a_neighbor(&self) -> bool {
+        let call = &self.client.call;
+        self.callers().any(|it| {
+            let is_alike = it.locality == self.client.locality
+                && it.call.port == call.port
+                && it.call.name.is_federated() == call.name.is_federated();
+            is_alike && success(&flows(self.world, &it.call, self.backends)) > self.success()
+        })
+    }
+
+    /// The clients that call the same service.
+    fn callers(&self) -> impl Iterator<Item = &Client> {
+        self.system
+            .clients
+            .values()
+            .map(|it| &**it)
+            .filter(|it| it.call.service == self.client.call.service && it.rate.get() > 0)
+    }
+
     /// Whether calls fail only for a limit that the policy of all the service's clients states as its capacity.
     fn is_overload_foreseen(&self) -> bool {
         let call = &self.client.call;
         let limit = self.world.limits.get(&call.service).map(|limit| f64::from(limit.per_second));
-        let mut clients = self.system.clients.values().filter(|it| it.call.service == call.service);
         self.rules.capacity().zip(limit).is_some_and(|(capacity, limit)| capacity <= limit)
             && self.world.route_of(call).is_none()
             && self.world.started(&call.service).all(|pod| matches!(pod.state, PodState::Healthy | PodState::Unready))
-            && clients.all(|it| {
+            && self.callers().all(|it| {
                 it.call.port == call.port && it.call.name.is_federated() && it.behaves() && self.knows(it.call.cluster)
             })
     }
@@ -350,7 +373,8 @@ impl Caller<'_> {
                         let of = envoy.locality.cluster;
                         // A gateway without an Envoy is assumed to admit everything.
                         let is_unknown = self.world.envoys_of(of).all(|(_, it)| it.state != EnvoyState::Running);
-                        let is_meant = of == own || (self.world.clusters[of].hand_written && (self.is_routed_by_hand() || is_unknown));
+                        let is_meant = of == own
+                            || (self.world.clusters[of].hand_written && (self.is_routed_by_hand() || is_unknown));
                         (is_meant || report.excuse(Excuse::LostGatewayState, self.assumes_gateway(of)))
                             && self.own_pods().any(|(_, pod)| is_ready(pod))
                     }
@@ -362,7 +386,7 @@ impl Caller<'_> {
                 };
                 if !is_current {
                     let detail = format!("it is served {address} in {} as healthy", group.locality);
-                    report.find(Invariant::Current, self.subject(), AfterLastEvent(60), detail);
+                    report.find(Invariant::Current, self.subject(), AfterLastEvent(LAST_RESORT + NOTICE), detail);
                 }
             }
         }
