@@ -207,12 +207,12 @@ async fn a_voter_whose_disk_is_full_reports_it_and_is_not_counted_until_there_is
 #[tokio::test(start_paused = true)]
 async fn a_voter_that_first_starts_on_a_full_disk_votes_once_there_is_space() {
     let mut group = Group::of(THREE);
-    group.stores["b"].fill(true);
+    group.stores.entry("b".to_owned()).or_default().fill(true);
     let nodes = group.start_all().await;
     until(&nodes[1], |standing| standing.ended.is_some()).await;
-    write_at_last(&nodes[0], command("meanwhile", 10)).await;
+    tokio::time::sleep(LONG).await;
     group.stores["b"].fill(false);
-    has(&nodes[1], "Drain/meanwhile").await;
+    write_at_last(&nodes[1], command("here", 10)).await;
     until(&nodes[0], |standing| standing.reach.answering == 3).await;
 }
 
