@@ -15,6 +15,7 @@ use portolan_core::catalog::{Demand, Subscription};
 use portolan_core::overrides::Mechanism;
 use portolan_core::tasks::changed;
 use portolan_federation::exchange::Entries;
+use portolan_federation::fleet::POLICY_FEEDBACK_FIELDS;
 use portolan_topology::changes::put;
 use portolan_topology::estimate::{PathState, PathStatus, STEP, Zones};
 use portolan_topology::names::{Locality, ServiceId, ZoneName};
@@ -186,8 +187,9 @@ impl Stage {
         let Inputs { catalog, federation, defaults, overrides, .. } = &self.inputs;
         let fleet = federation.fleet().borrow().clone();
         let mut builds = fleet.clusters.values().filter_map(|cluster| cluster.build.as_ref());
-        // The features would not tell: a cluster advertises none while one of its replicas has not reported.
-        let old_cluster = builds.any(|build| build.versions.contains(WITHOUT_FEEDBACK));
+        // A cluster advertises no features while one of its replicas has not reported, and 0.1.1 gives its version as 0.1.0.
+        let old_cluster =
+            builds.any(|it| it.versions.contains(WITHOUT_FEEDBACK) && !it.features.contains(POLICY_FEEDBACK_FIELDS));
         let overrides = overrides.active().borrow().clone();
         catalog.set_controls(Controls { defaults: *defaults, old_cluster, overrides });
     }
