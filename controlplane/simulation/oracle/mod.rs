@@ -91,8 +91,8 @@ impl Oracle {
                 }
                 None => {
                     (past.situation, past.was_home) = Default::default();
-                    // A faulty client may still take updates.
-                    past.standbys.retain(|_| serving.is_none());
+                    // A faulty client may still take updates, and a replica that is stopping may still send some.
+                    past.standbys.retain(|pod| serving.is_none() && world.listening(*pod).is_some());
                     calls::check_standbys(&world, client, &past.standbys, &mut self.report);
                 }
             }

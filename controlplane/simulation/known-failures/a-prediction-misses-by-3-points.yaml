@@ -1,0 +1,44 @@
+# WhatIf: a share differs from its prediction by just over 3 points. The cause is unknown.
+seed: 70610
+clusters:
+  - {"region":0,"replicas":1,"voter":true,"network":0,"one_zone":true}
+  - {"region":1,"replicas":1,"voter":true,"network":0,"one_zone":true}
+  - {"region":2,"replicas":3,"voter":true,"network":0}
+  - {"region":0,"replicas":1,"voter":false,"network":0}
+steps:
+  - {"wait":0,"event":{"Latency":{"milliseconds":2}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":0,"pods":3}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":1,"pods":2}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":2,"pods":3}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":3,"pods":3}}}
+  - {"wait":0,"event":{"Call":{"client":0,"call":{"cluster":2,"zone":0,"service":"cart.shop","name":"ClusterLocal","port":1,"delta":true,"deadline":300},"rate":200}}}
+  - {"wait":0,"event":{"Call":{"client":1,"call":{"cluster":2,"zone":0,"service":"cart.shop","name":"Clusterset","port":0},"rate":50}}}
+  - {"wait":0,"event":{"Call":{"client":2,"call":{"cluster":2,"zone":1,"service":"cart.shop","name":"Ingress","port":0},"rate":100}}}
+  - {"wait":0,"event":{"Call":{"client":3,"call":{"cluster":3,"zone":0,"service":"cart.shop","name":"Namespaced","port":1},"rate":100}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Policy":{"at":0,"target":{"Namespace":"shop"},"policy":{"quick_failback":true,"enforce":true}}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart-canary.shop","cluster":0,"pods":1}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart-canary.shop","cluster":2,"pods":0}}}
+  - {"wait":0,"event":{"Route":{"service":"cart.shop","route":{"canary_percent":20,"primary":false}}}}
+  - {"wait":2,"event":"Heal"}
+  - {"wait":0,"event":{"Rehearse":{"scope":{"Cluster":1},"lose":false}}}
+  - {"wait":2,"event":"Heal"}
+  - {"wait":0,"event":{"Rehearse":{"scope":{"Cluster":2},"lose":false}}}
+  - {"wait":1,"event":"Heal"}
+  - {"wait":5,"event":{"Rehearse":{"scope":{"Zone":[0,1]},"lose":false}}}
+  - {"wait":0,"event":{"Policy":{"at":0,"target":{"Namespace":"shop"},"policy":{"stay_within":"Boundary","allowed_regions":[2,0],"retries":3,"quick_failback":true,"enforce":true}}}}
+  - {"wait":12,"event":{"Policy":{"at":2,"target":{"Namespace":"shop"},"policy":null}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":5,"event":{"Policy":{"at":0,"target":{"Namespace":"shop"},"policy":null}}}
+  - {"wait":1,"event":"Heal"}
+  - {"wait":1,"event":{"Rehearse":{"scope":{"Region":0},"lose":true}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":1,"event":{"Policy":{"at":2,"target":{"Port":["cart.shop",1]},"policy":{"preference":"Region","warmup":10,"quick_failback":true,"enforce":true}}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":12,"event":{"Policy":{"at":2,"target":{"Service":"cart.shop"},"policy":{"allowed_regions":[2],"warmup":10,"quick_failback":true,"enforce":true}}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":2,"event":{"ClockStep":{"cluster":3,"seconds":-3600}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":"Heal"}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Renew":{"cluster":2}}}
