@@ -210,7 +210,6 @@ async fn a_voter_that_first_starts_on_a_full_disk_votes_once_there_is_space() {
     group.stores.entry("b".to_owned()).or_default().fill(true);
     let nodes = group.start_all().await;
     until(&nodes[1], |standing| standing.ended.is_some()).await;
-    tokio::time::sleep(LONG).await;
     group.stores["b"].fill(false);
     write_at_last(&nodes[1], command("here", 10)).await;
     until(&nodes[0], |standing| standing.reach.answering == 3).await;
