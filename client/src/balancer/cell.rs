@@ -130,6 +130,11 @@ impl Cell {
         self.change_failing(|failing| (failing + FAILURE).min(MOST_FAILING));
     }
 
+    /// The consecutive failures whose penalty has not decayed, up to three.
+    pub(super) fn failures(&self) -> u32 {
+        ((self.admission.load(Relaxed) & FAILING) >> FAILING_AT).div_ceil(FAILURE)
+    }
+
     /// Clears the failure penalty, after a success or when the endpoint may be a new process.
     pub(super) fn recovered(&self) {
         if self.admission.load(Relaxed) & FAILING != 0 {

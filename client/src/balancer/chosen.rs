@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::candidates::Draws;
+use super::hash_keys::HashKeys;
 use super::slots::Slots;
 use super::{Candidates, Choice, Cost, End, LeastRequest, Member, RequestInfo, Strategy};
 
@@ -39,10 +40,10 @@ impl Chosen {
     }
 
     /// Builds the chooser for a locality. Each member's state must come from this strategy's `endpoint_state`.
-    pub(super) fn chooser(&self, members: &[Member<Option<Arc<dyn AnyState>>>]) -> Chooser {
+    pub(super) fn chooser(&self, members: &[Member<Option<Arc<dyn AnyState>>>], keys: &HashKeys) -> Chooser {
         match &self.0 {
             None => Chooser::LeastRequest,
-            Some(strategy) => Chooser::Other(strategy.chooser(members)),
+            Some(strategy) => Chooser::Other(strategy.chooser(members, keys)),
         }
     }
 
@@ -74,7 +75,7 @@ impl Chooser {
 
 trait AnyStrategy: fmt::Debug + Send + Sync {
     fn endpoint_state(&self, address: SocketAddr) -> Arc<dyn AnyState>;
-    fn chooser(&self, members: &[Member<Option<Arc<dyn AnyState>>>]) -> Arc<dyn AnyChooser>;
+    fn chooser(&self, members: &[Member<Option<Arc<dyn AnyState>>>], keys: &HashKeys) -> Arc<dyn AnyChooser>;
     fn affinity(&self, request: &RequestInfo<'_>) -> Option<u64>;
 }
 
@@ -114,7 +115,7 @@ impl<S: Strategy> AnyStrategy for Erased<S> {
         Arc::new(TypedState { strategy: Arc::clone(&self.0), node: self.0.node(address) })
     }
 
-    fn chooser(&self, members: &[Member<Option<Arc<dyn AnyState>>>]) -> Arc<dyn AnyChooser> {
+    fn chooser(&self, members: &[Member<Option<Arc<dyn AnyState>>>], keys: &HashKeys) -> Arc<dyn AnyChooser> {
         let strategy = Arc::clone(&self.0);
         let node = |member: &Member<Option<Arc<dyn AnyState>>>| {
             let state = member.node.as_deref().and_then(|state| (state as &dyn Any).downcast_ref::<TypedState<S>>());
@@ -123,7 +124,7 @@ impl<S: Strategy> AnyStrategy for Erased<S> {
         };
         let typed = |member: &Member<_>| Member { address: member.address, weight: member.weight, node: node(member) };
         let members: Vec<Member<S::Node>> = members.iter().map(typed).collect();
-        let table = strategy.table(&members);
+        let table = strategy.table_with_hash_keys(&members, keys);
         let nodes = members.into_iter().map(|member| member.node).collect();
         Arc::new(Typed { strategy, nodes, table })
     }

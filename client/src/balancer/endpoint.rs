@@ -95,6 +95,9 @@ impl<T> Endpoint<T> {
             Outcome::Success => {
                 self.succeeded.fetch_add(1, Relaxed);
                 self.vitals.success(latency);
+                if let Some(latency) = latency.filter(|_| self.allocation.cell().failures() > 2) {
+                    self.latency.recovered(latency);
+                }
                 self.allocation.cell().recovered();
                 if let Some(latency) = latency {
                     self.change_latency(|it| it.answered(latency));

@@ -17,7 +17,7 @@ use std::time::Duration;
 const MEMORY: f32 = 1.5;
 /// The largest weight of one sample.
 const LARGEST: f32 = 0.3;
-/// Each second without samples moves the estimate this fraction of the way to the peers' median, on a log scale.
+/// Each second without samples moves the estimate at least this fraction of the way to the median, on a log scale.
 const FORGOTTEN: f32 = 0.05;
 /// A failure multiplies the estimate by `FAILURE`, up to `MOST` seconds.
 const FAILURE: f32 = 4.0;
@@ -28,6 +28,8 @@ const UNKNOWN: f32 = 1.0;
 const QUIET: f32 = 10.0;
 /// A mean of up to this multiple of the fast peers' latency does not count as slow.
 const TOLERANCE: f32 = 1.25;
+/// Above this slowness, an endpoint gets almost no requests while its peers have room.
+pub(super) const AVOIDED: f32 = 2.0;
 
 /// `parts` packs, from high to low bits: the mean in seconds (`f32` bits), the sample count since the last `settle`,
 /// whether the estimate is initialized, and the previous interval's sample count.
@@ -45,13 +47,20 @@ pub(super) struct Peers {
     pub(super) typical: Option<f32>,
     /// The lowest decile. With the median, no endpoint would count as slow when half of them are.
     pub(super) good: Option<f32>,
+    /// The fraction whose slowness exceeds [`AVOIDED`]. Estimates drift by its square, or the first endpoint to recover
+    /// from a shared outage or slowdown would keep all requests for a minute.
+    pub(super) avoided: f32,
 }
 
 impl Peers {
     pub(super) fn of(latencies: impl Iterator<Item = f32>) -> Self {
         let mut sorted: Vec<f32> = latencies.collect();
         sorted.sort_unstable_by(f32::total_cmp);
-        Self { typical: sorted.get(sorted.len() / 2).copied(), good: sorted.get(sorted.len() / 10).copied() }
+        Self {
+            typical: sorted.get(sorted.len() / 2).copied(),
+            good: sorted.get(sorted.len() / 10).copied(),
+            avoided: 0.0,
+        }
     }
 }
 
@@ -117,6 +126,12 @@ impl Latency {
         });
     }
 
+    /// Replaces an estimate that a run of failures has multiplied with the latency of the response that ended it.
+    pub(super) fn recovered(&self, after: Duration) {
+        let seconds = after.as_secs_f32().clamp(1e-6, MOST);
+        self.update(|parts| if parts.begun { Parts { seconds, ..parts } } else { parts });
+    }
+
     /// Records a request that had no response within `after`. This lower bound counts only if it exceeds the estimate,
     /// and is capped because some streams are silent for minutes.
     pub(super) fn at_least(&self, after: Duration) {
@@ -139,12 +154,13 @@ impl Latency {
     /// Ends a one-second interval. `seen` is the mean latency of its successes in seconds, if there were any.
     pub(super) fn settle(&self, seen: Option<f32>, peers: &Peers) {
         self.good.store(peers.good.unwrap_or(0.0).to_bits(), Relaxed);
+        let drift = peers.avoided.powi(2).max(FORGOTTEN);
         self.update(|parts| {
             let begins = seen.or(peers.typical).filter(|_| !parts.begun);
             let seconds = match (begins, peers.typical) {
                 // Keep the factor that earlier failures have accumulated.
                 (Some(first), _) => (first * parts.seconds / UNKNOWN).min(MOST),
-                (None, Some(typical)) if parts.now == 0 => parts.seconds * (typical / parts.seconds).powf(FORGOTTEN),
+                (None, Some(typical)) if parts.now == 0 => parts.seconds * (typical / parts.seconds).powf(drift),
                 _ => parts.seconds,
             };
             let begun = parts.begun || begins.is_some();
@@ -174,7 +190,7 @@ mod tests {
 
     use super::*;
 
-    const NOBODY: Peers = Peers { typical: None, good: None };
+    const NOBODY: Peers = Peers { typical: None, good: None, avoided: 0.0 };
 
     fn ms(ms: u64) -> Duration {
         Duration::from_millis(ms)

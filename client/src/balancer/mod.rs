@@ -10,6 +10,7 @@ mod chosen;
 mod endpoint;
 mod error;
 mod explain;
+mod hash_keys;
 mod health;
 mod latency;
 mod locality;
@@ -307,3 +308,5 @@ mod tests;
 mod tests_of_health;
 #[cfg(test)]
 mod tests_of_shares;
+#[cfg(test)]
+mod vector_tests;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::candidates::Draws;
 use super::cell::{Cell, Chunks};
 use super::chosen::{AnyState, Chooser, Chosen};
+use super::hash_keys::HashKeys;
 use super::slots::Slots;
 use super::stripe::OpenRequests;
 use super::{Endpoint, Member, PickError, RequestInfo, Rng};
@@ -74,7 +75,7 @@ pub(super) struct Laid<T> {
 
 impl<T> Locality<T> {
     /// `None` without endpoints.
-    pub(super) fn new(chosen: &Chosen, chunks: &Chunks, laid: Vec<Laid<T>>) -> Option<Self> {
+    pub(super) fn new(chosen: &Chosen, chunks: &Chunks, laid: Vec<Laid<T>>, keys: &HashKeys) -> Option<Self> {
         let cells = laid.iter().map(|it| (it.endpoint.allocation.number(), it.weight));
         let slots = Slots::new(chunks, cells)?;
         let member = |it: &Laid<T>| Member {
@@ -83,7 +84,7 @@ impl<T> Locality<T> {
             node: it.strategy_state.clone(),
         };
         let members: Vec<_> = laid.iter().map(member).collect();
-        let chooser = chosen.chooser(&members);
+        let chooser = chosen.chooser(&members, keys);
         let strategy_states = members.into_iter().filter_map(|member| member.node).collect();
         Some(Self { slots, chooser, endpoints: laid.into_iter().map(|it| it.endpoint).collect(), strategy_states })
     }

@@ -11,8 +11,9 @@ use tokio::time::Instant;
 use super::cell::{Admission, Cells};
 use super::chosen::{AnyState, Chosen};
 use super::explain::{EndpointState, LocalityShare, because};
+use super::hash_keys::{self, HashKeys};
 use super::health;
-use super::latency::Peers;
+use super::latency::{AVOIDED, Peers};
 use super::locality::{Availability, LocalityState};
 use super::ramp::Presence;
 use super::shares::{Tier, shares};
@@ -40,6 +41,7 @@ pub(super) struct State<T> {
     open_requests: Arc<OpenRequests>,
     cells: Arc<Cells>,
     chosen: Chosen,
+    hash_keys: HashKeys,
     load: LoadRecorder,
     /// The error that picks return without an assignment.
     nothing: PickError,
@@ -125,6 +127,7 @@ impl<T: Default> State<T> {
             open_requests,
             cells,
             chosen,
+            hash_keys: HashKeys::new(),
             load,
             nothing: PickError::NoAssignment,
             last_failure: None,
@@ -158,6 +161,7 @@ impl<T: Default> State<T> {
 
     pub(super) fn assign(&mut self, assignment: Arc<Assignment>) {
         (self.outliers, self.warmup) = (assignment.outlier_detection, assignment.warmup);
+        self.hash_keys = hash_keys::of(&assignment);
         let mut before = std::mem::take(&mut self.entries);
         // If no endpoint is serving yet, all are equally cold, so new ones skip warm-up.
         let serves = before.values().any(|entry| entry.availability().usable);
@@ -389,7 +393,9 @@ impl<T> State<T> {
             })
             .collect();
         let latency = |(entry, member): (&Entry<T>, &health::Member)| entry.endpoint.latency(member.interval.latency);
-        let peers = Peers::of(entries().zip(&members).filter_map(latency));
+        let mut peers = Peers::of(entries().zip(&members).filter_map(latency));
+        let avoided = entries().filter(|it| it.endpoint.slowness() > AVOIDED).count();
+        peers.avoided = avoided as f32 / members.len().max(1) as f32;
         let new = entries().zip(&members).filter(|(entry, _)| entry.health.is_new());
         let newcomers =
             self.localities[at].past.newcomers.after(new.map(|(_, member)| member.interval.latency), peers.typical);
@@ -588,7 +594,7 @@ impl<T> State<T> {
                     usable.push(Laid { endpoint, weight: assigned.weight.max(1), strategy_state });
                 }
             }
-            locality.layout = Locality::new(&self.chosen, &self.cells.chunks(), usable);
+            locality.layout = Locality::new(&self.chosen, &self.cells.chunks(), usable, &self.hash_keys);
         }
         let waiting = self.localities.iter().any(|locality| locality.newcomers() > 0);
         self.batch = waiting.then(|| self.batch.filter(|at| *at > now).unwrap_or(now + BATCH));

@@ -1,5 +1,6 @@
 //! Endpoint selection within the drawn locality: the trait that strategies implement, and the default strategy.
 
+use std::collections::HashMap;
 use std::fmt;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -126,6 +127,13 @@ pub trait Strategy: fmt::Debug + Send + Sync + 'static {
 
     /// Builds the table for a locality. `members` is in candidate order.
     fn table(&self, members: &[Member<Self::Node>]) -> Self::Table;
+
+    /// Like [`Strategy::table`], with the hashes of the keys that the control plane gives some members in place of their
+    /// addresses.
+    #[doc(hidden)]
+    fn table_with_hash_keys(&self, members: &[Member<Self::Node>], _keys: &HashMap<SocketAddr, u64>) -> Self::Table {
+        self.table(members)
+    }
 
     /// Returns an endpoint's load, which must not be negative. Loads are divided by weight before they are compared.
     fn load(&self, node: &Self::Node, in_flight: u32, request: &RequestInfo<'_>) -> f64 {

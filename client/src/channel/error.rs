@@ -111,7 +111,7 @@ pub(super) fn broken(error: &h2::Error, picked: &Picked) -> Status {
 }
 
 /// Whether a status code indicates a fault of the endpoint rather than of the request.
-pub(super) fn is_the_endpoints_fault(code: Code) -> bool {
+pub(crate) fn is_the_endpoints_fault(code: Code) -> bool {
     use Code::{DataLoss, DeadlineExceeded, Internal, ResourceExhausted, Unavailable, Unknown};
     matches!(code, DataLoss | DeadlineExceeded | Internal | ResourceExhausted | Unavailable | Unknown)
 }

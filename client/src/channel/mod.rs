@@ -8,7 +8,7 @@ mod body;
 mod builder;
 mod call;
 mod deadline;
-mod error;
+pub(crate) mod error;
 mod exchange;
 mod hedge;
 mod hints;

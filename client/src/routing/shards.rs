@@ -14,7 +14,7 @@ use xxhash_rust::xxh64::xxh64;
 
 use super::cluster::{Cluster, Parts};
 use crate::xds::matching::RequestHead;
-use crate::xds::model::{Assignment, Shards as Endpoints};
+use crate::xds::model::{Assignment, HASH_KEY};
 
 /// The request header that names the shard.
 const HEADER: &str = "portolan-shard";
@@ -108,7 +108,8 @@ impl<T: Default + Send + Sync + 'static> Shards<T> {
 /// Restricts an assignment to a shard, if it exists. Scales each locality's weight by the fraction of endpoints kept.
 fn part(assignment: &Assignment, shard: &str) -> Option<Arc<Assignment>> {
     let endpoints = assignment.shards.get(shard)?;
-    let mut part = Assignment { shards: Endpoints::new(), ..assignment.clone() };
+    let mut part = assignment.clone();
+    part.shards.retain(|name, _| name.starts_with(HASH_KEY));
     for locality in part.priorities.iter_mut().flatten() {
         let all = locality.endpoints.len().max(1) as u64;
         locality.endpoints.retain(|endpoint| endpoints.contains(&endpoint.address));

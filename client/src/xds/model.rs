@@ -134,8 +134,12 @@ pub struct DropOverload {
     pub per_million: u32,
 }
 
-/// Shards by name, each with its endpoints.
+/// Shards by name, each with its endpoints. A name that starts with a NUL character, which no request can send, is no
+/// shard: the rest of it is the `hash_key` of its endpoints (gRFC A76).
 pub type Shards = BTreeMap<Arc<str>, BTreeSet<SocketAddr>>;
+
+/// Marks a hash key among [`Shards`]. Programs construct assignments with struct literals, so those cannot get a field.
+pub(crate) const HASH_KEY: char = '\0';
 
 /// A leaf cluster of an aggregate cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use super::super::hash_keys::HashKeys;
 use super::super::{Candidates, Choice, Member, RequestInfo, Strategy};
 use super::bounded::{first_with_room, hash_of, mix};
 use crate::xds::balancing::{Lookup, TableSize};
@@ -44,21 +45,28 @@ impl Strategy for Maglev {
     fn node(&self, _: SocketAddr) {}
 
     fn table(&self, members: &[Member<()>]) -> Self::Table {
+        self.table_with_hash_keys(members, &HashKeys::new())
+    }
+
+    fn table_with_hash_keys(&self, members: &[Member<()>], keys: &HashKeys) -> Self::Table {
         let fitting = || SIZES.into_iter().find(|size| *size >= members.len() * 100).unwrap_or(SIZES[SIZES.len() - 1]);
         let size = self.size.map_or_else(fitting, |size| size.get() as usize);
         let heaviest = members.iter().map(|member| member.weight).max().unwrap_or(1);
-        let mut walks: Vec<Walk> = members.iter().map(|member| Walk::new(member, heaviest, size)).collect();
+        let walk = |member: &Member<()>| Walk::new(member, keys.get(&member.address).copied(), heaviest, size);
+        let mut walks: Vec<(u32, Walk)> = (0..).zip(members.iter().map(walk)).collect();
+        // The order of turns decides contested slots, so with keys it must not follow the addresses.
+        walks.sort_by_key(|(at, _)| keys.get(&members[*at as usize].address));
         let mut table = vec![u32::MAX; size];
         let mut free = size;
         while free > 0 {
-            for (at, walk) in (0u32..).zip(&mut walks) {
+            for (at, walk) in &mut walks {
                 walk.credit += walk.part;
                 if walk.credit >= 1.0 && free > 0 {
                     walk.credit -= 1.0;
                     while table[walk.slot] != u32::MAX {
                         walk.slot = (walk.slot + walk.step) % size;
                     }
-                    table[walk.slot] = at;
+                    table[walk.slot] = *at;
                     free -= 1;
                 }
             }
@@ -89,8 +97,8 @@ struct Walk {
 }
 
 impl Walk {
-    fn new(member: &Member<()>, heaviest: u32, size: usize) -> Self {
-        let hash = hash_of(member.address);
+    fn new(member: &Member<()>, key: Option<u64>, heaviest: u32, size: usize) -> Self {
+        let hash = key.unwrap_or_else(|| hash_of(member.address));
         let slot = (hash % size as u64) as usize;
         let step = (mix(hash, 1) % (size as u64 - 1)) as usize + 1;
         Self { slot, step, part: f64::from(member.weight) / f64::from(heaviest), credit: 0.0 }

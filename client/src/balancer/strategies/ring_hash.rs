@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use super::super::hash_keys::HashKeys;
 use super::super::{Candidates, Choice, Member, RequestInfo, Strategy};
 use super::bounded::{first_with_room, hash_of, mix};
 use crate::xds::balancing::Ring;
@@ -49,6 +50,10 @@ impl Strategy for RingHash {
     fn node(&self, _: SocketAddr) {}
 
     fn table(&self, members: &[Member<()>]) -> Self::Table {
+        self.table_with_hash_keys(members, &HashKeys::new())
+    }
+
+    fn table_with_hash_keys(&self, members: &[Member<()>], keys: &HashKeys) -> Self::Table {
         // Scale by the largest weight, not the sum, so that remaining endpoints keep their entries when one leaves.
         let heaviest = members.iter().map(|member| member.weight).max().unwrap_or(1);
         let points = (LARGEST_RING / members.len().max(1)).clamp(MIN_POINTS, MAX_POINTS) as f64;
@@ -59,8 +64,8 @@ impl Strategy for RingHash {
         let mut ring = Vec::new();
         for (at, member) in (0u32..).zip(members) {
             let points = ((points * f64::from(member.weight) / f64::from(heaviest)).round() as u64).max(1);
-            let address = hash_of(member.address);
-            ring.extend((0..points).map(|point| (mix(address, point), at)));
+            let hash = keys.get(&member.address).copied().unwrap_or_else(|| hash_of(member.address));
+            ring.extend((0..points).map(|point| (mix(hash, point), at)));
         }
         ring.sort_unstable();
         ring

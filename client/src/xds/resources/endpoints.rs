@@ -14,7 +14,9 @@ use envoy_types::pb::envoy::config::endpoint::v3::{
 use envoy_types::pb::google::protobuf::value::Kind as ValueKind;
 
 use super::{Invalid, parse, per_million};
-use crate::xds::model::{AssignedEndpoint, DropOverload, EndpointHealth, LocalityEndpoints, LocalityName, Shards};
+use crate::xds::model::{
+    AssignedEndpoint, DropOverload, EndpointHealth, HASH_KEY, LocalityEndpoints, LocalityName, Shards,
+};
 
 /// A ClusterLoadAssignment: localities by priority.
 #[derive(Debug, Clone, PartialEq)]
@@ -45,8 +47,11 @@ fn validate(proto: &ClusterLoadAssignment) -> Result<Endpoints, Invalid> {
         let at = |invalid: Invalid| invalid.below(format_args!("endpoints[{i}]"));
         let Some(locality) = locality(proto_locality, &mut addresses).map_err(at)? else { continue };
         for (proto, endpoint) in proto_locality.lb_endpoints.iter().zip(&locality.endpoints) {
-            if let Some(shard) = shard(proto) {
+            if let Some(shard) = metadata(proto, "shard") {
                 shards.entry(shard.into()).or_default().insert(endpoint.address);
+            }
+            if let Some(key) = metadata(proto, "hash_key").filter(|key| !key.is_empty()) {
+                shards.entry(format!("{HASH_KEY}{key}").into()).or_default().insert(endpoint.address);
             }
         }
         priorities.entry(proto_locality.priority).or_default().push(locality);
@@ -162,11 +167,10 @@ fn endpoint(proto: &LbEndpoint) -> Result<AssignedEndpoint, Invalid> {
     Ok(AssignedEndpoint { address, weight, health })
 }
 
-/// The endpoint's shard, from its metadata.
-fn shard(proto: &LbEndpoint) -> Option<&str> {
-    let shard = proto.metadata.as_ref()?.filter_metadata.get("envoy.lb")?.fields.get("shard")?;
-    match &shard.kind {
-        Some(ValueKind::StringValue(shard)) => Some(shard),
+/// A string in the endpoint's load balancing metadata.
+fn metadata<'a>(proto: &'a LbEndpoint, key: &str) -> Option<&'a str> {
+    match &proto.metadata.as_ref()?.filter_metadata.get("envoy.lb")?.fields.get(key)?.kind {
+        Some(ValueKind::StringValue(text)) => Some(text),
         _ => None,
     }
 }
