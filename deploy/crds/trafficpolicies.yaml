@@ -90,6 +90,12 @@ spec:
                     nullable: true
                     type: integer
                 type: object
+              endpointHashKey:
+                description: What identifies an endpoint under RingHash and Maglev.
+                enum:
+                - Address
+                - Hostname
+                type: string
               loadBalancer:
                 description: How a client picks an endpoint.
                 nullable: true

@@ -28,6 +28,6 @@ pub mod model {
     pub use super::document::{parse_model as parse, parse_with_warnings};
     pub use super::rollout::Guard;
     pub use super::set::{Loosened, PolicyObject, PolicySet, StoredPolicy, conflicts};
-    pub use super::spec::{Effective, GATES, Gate, TrafficPolicy, TrafficPolicySpec};
+    pub use super::spec::{Effective, EndpointHashKey, GATES, Gate, TrafficPolicy, TrafficPolicySpec};
     pub use super::stay_within::StayWithin;
 }

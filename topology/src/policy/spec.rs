@@ -60,6 +60,20 @@ pub struct TrafficPolicySpec {
     /// How later edits are staged. It has no effect on calls.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rollout: Option<Guard>,
+    /// What identifies an endpoint under `RingHash` and `Maglev`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub endpoint_hash_key: Option<EndpointHashKey>,
+}
+
+/// `spec.endpointHashKey`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum EndpointHashKey {
+    /// The endpoint's address.
+    #[default]
+    Address,
+    /// The Pod's hostname, which a StatefulSet keeps when it replaces the Pod.
+    Hostname,
 }
 
 /// A peer feature, and the fields that need it. A cluster without the feature would store a policy without them.
@@ -82,6 +96,7 @@ pub const GATES: &[Gate] = &[
     },
     Gate { feature: StayWithin::FEATURE, fields: &["stayWithin"], instead: "use `locality.allowedRegions`" },
     Gate { feature: Guard::FEATURE, fields: &["rollout"], instead: "leave it out" },
+    Gate { feature: "endpoint-hash-key", fields: &["endpointHashKey"], instead: "leave it out" },
 ];
 
 /// The policy in force for one service port, with all fields.
@@ -97,6 +112,8 @@ pub struct Effective {
     pub modes: Modes,
     /// The strictest `stayWithin` that any policy sets.
     pub stay_within: Option<StayWithin>,
+    /// `endpointHashKey`.
+    pub endpoint_hash_key: EndpointHashKey,
     /// The boundary of each region that is in one. [`Self::within`] sets it from the topology.
     pub boundaries: Option<Arc<BTreeMap<RegionName, String>>>,
     /// The pairs of a client's cluster and a cluster on another network between which no gateway carries these calls.
@@ -110,6 +127,12 @@ impl Effective {
     #[must_use]
     pub fn lacks_gateway(&self, client: &Locality, destination: &Locality) -> bool {
         !self.no_gateway.is_empty() && self.no_gateway.contains(&(client.cluster.clone(), destination.cluster.clone()))
+    }
+
+    /// Whether hashing identifies endpoints by their hostnames.
+    #[must_use]
+    pub fn hashes_hostnames(&self) -> bool {
+        self.endpoint_hash_key == EndpointHashKey::Hostname && self.strategy.keyed_by().is_some()
     }
 
     /// Overrides the fields that `spec` sets.
@@ -132,6 +155,7 @@ impl Effective {
         base.outlier_detection = spec.outlier_detection.or(base.outlier_detection);
         self.path_health = spec.path_health.or(self.path_health);
         self.capacity_estimate = spec.capacity_estimate.or(self.capacity_estimate);
+        self.endpoint_hash_key = spec.endpoint_hash_key.unwrap_or(self.endpoint_hash_key);
         self.restrict(spec.stay_within);
     }
 }

@@ -60,6 +60,7 @@ outlierDetection:
 targetRefs: [{kind: Namespace, name: shop}]
 locality: {clusterWeights: [{cluster: e1, weight: 1}, {cluster: w1, weight: 2}]}
 loadBalancer: {type: RingHash, ringHash: {header: x-session}}
+endpointHashKey: Hostname
 ---
 targetRefs: [{kind: Service, name: checkout}]
 loadBalancer: {type: Maglev, maglev: {header: x-session}}

@@ -118,7 +118,15 @@ mod tests {
 
     #[test]
     fn a_cluster_has_no_field_that_newer_versions_reject() {
-        let full = cluster::present(&"a.b:1".into(), "a.b:2".into(), false, true, &Default::default(), Envoy);
+        let full = cluster::present(
+            &"a.b:1".into(),
+            "a.b:2".into(),
+            false,
+            true,
+            &Default::default(),
+            Envoy,
+            Default::default(),
+        );
         let reduced = resource(&full);
         let it = Cluster::decode(&reduced.bytes()[..]).unwrap();
         assert_eq!(&**reduced.assignment(), "a.b:2");

@@ -27,6 +27,7 @@ use super::class::ClientClass;
 use super::cluster::u32_value;
 use super::route::duration;
 use super::shard;
+use super::variant::{PICKER, Variant};
 
 /// Envoy looks up the aggression under this runtime key. It is never set, so the default value applies.
 const AGGRESSION_KEY: &str = "portolan.warmup.aggression";
@@ -45,9 +46,13 @@ struct TypedStruct {
 /// sharded service, Envoy gets a subset load balancer; gRPC has no equivalent.
 pub(super) fn present(
     class: ClientClass,
+    variant: Variant,
     asked: &EffectivePolicy,
     sharded: bool,
 ) -> (LbPolicy, Option<LoadBalancingPolicy>) {
+    if variant.uses_picker(asked) {
+        return within_localities(vec![by_name(PICKER), least_request(2, None, None)]);
+    }
     with_bound(class, asked, sharded, Some(bounded()))
 }
 

@@ -11,8 +11,10 @@ use portolan_topology::policy::model::Effective;
 use prost::Message;
 
 use super::class::ClientClass;
+use super::hash_keys::HashKeys;
 use super::name::{ResourceName, authority_of, is_nowhere, nowhere};
 use super::target::Target;
+use super::variant::Variant;
 use super::{Encoded, Kind, Lookup, cluster, endpoints, listener, route, server, service_routes};
 
 /// The state of a service's routes.
@@ -24,6 +26,21 @@ pub enum Routes {
     None,
     /// The service has these routes.
     These(Arc<ServiceRoutes>),
+}
+
+/// The clients that a resource is built for, and what only some clients are sent.
+#[derive(Clone, Copy)]
+pub(super) struct Recipient<'a> {
+    pub(super) class: ClientClass,
+    pub(super) variant: Variant,
+    pub(super) outages: Option<&'a Outages>,
+    pub(super) hash_keys: Option<&'a HashKeys>,
+}
+
+impl From<ClientClass> for Recipient<'_> {
+    fn from(class: ClientClass) -> Self {
+        Self { class, variant: Variant::Plain, outages: None, hash_keys: None }
+    }
 }
 
 /// Builds the resource `asked` of `kind`. `name` is the parsed form of `asked`, or `None` if it is malformed, in which
@@ -39,7 +56,7 @@ pub fn build(
 ) -> Lookup {
     let target =
         name.map(|name| Target { name: name.clone(), host: None, cluster: None, routed: None, is_unmatched: false });
-    build_target(kind, asked, target.as_ref(), &served.to_model(), routes, None, class)
+    build_target(kind, asked, target.as_ref(), &served.to_model(), routes, None, class.into())
 }
 
 /// Like [`build`], for a name that may mean a single endpoint or the backend of a route. `resolved` has the backends of
@@ -51,8 +68,9 @@ pub(super) fn build_target(
     served: &Served,
     routes: &Routes,
     resolved: Option<&[Vec<Part>]>,
-    class: ClientClass,
+    to: Recipient<'_>,
 ) -> Lookup {
+    let class = to.class;
     match (target, served) {
         (None, _) => unnamed(kind, asked, class),
         (Some(target), _) if !target.name.may_be_asked_as(asked, kind) => absent(kind, asked, class),
@@ -67,7 +85,7 @@ pub(super) fn build_target(
         (Some(target), Served::Present(service)) if kind == Kind::Rds => {
             routed(asked, target, service, routes, resolved, class)
         }
-        (Some(target), Served::Present(service)) => match present(kind, asked, target, service, class) {
+        (Some(target), Served::Present(service)) => match present(kind, asked, target, service, to) {
             Some(encoded) => Lookup::Present(encoded),
             None => absent(kind, asked, class),
         },
@@ -89,7 +107,7 @@ fn unnamed(kind: Kind, asked: &Arc<str>, class: ClientClass) -> Lookup {
 /// The Cluster `asked`, pointing at the empty `no-backend` assignment.
 fn deserted(asked: &Arc<str>, class: ClientClass) -> Encoded {
     let assignment = nowhere(authority_of(asked), Kind::Eds);
-    cluster::present(asked, assignment, false, false, &Effective::default(), class)
+    cluster::present(asked, assignment, false, false, &Effective::default(), class, Variant::Plain)
 }
 
 /// Builds a service's RouteConfiguration. It is withheld while any backend's state is unknown, because one unanswered
@@ -147,7 +165,9 @@ fn awaited(kind: Kind, asked: &Arc<str>, target: &Target, class: ClientClass) ->
     Lookup::Absent(Some(match kind {
         Kind::Lds => encoded(listener::inline(asked, routes()).encode_to_vec()),
         Kind::Rds => encoded(routes().encode_to_vec()),
-        Kind::Cds => cluster::present(asked, target.of_kind(Kind::Eds), target.name.http1, false, &policy, class),
+        Kind::Cds => {
+            cluster::present(asked, target.of_kind(Kind::Eds), target.name.http1, false, &policy, class, Variant::Plain)
+        }
         Kind::Eds | Kind::Sds => return absent(kind, asked, class),
     }))
 }
@@ -185,7 +205,7 @@ fn present(
     asked: &Arc<str>,
     target: &Target,
     service: &ServedService,
-    class: ClientClass,
+    to: Recipient<'_>,
 ) -> Option<Encoded> {
     let canonical = |kind| target.canonical(service.port, kind);
     let bytes = match kind {
@@ -197,11 +217,12 @@ fn present(
                 target.name.http1,
                 sharded,
                 &service.policy,
-                class,
+                to.class,
+                to.variant,
             ));
         }
         Kind::Sds | Kind::Rds => return None,
-        Kind::Eds => endpoints::present(asked, service, class, &Outages::default()).encode_to_vec(),
+        Kind::Eds => endpoints::present(asked, service, to).encode_to_vec(),
         Kind::Lds => {
             listener::present(asked, target.dialed_as(asked, &service.policy).canonical(service.port, Kind::Rds))
                 .encode_to_vec()

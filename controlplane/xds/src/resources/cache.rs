@@ -37,11 +37,13 @@ use tokio_util::task::AbortOnDropHandle;
 use self::follow::Follower;
 use self::watchers::Watchers;
 use super::backends::Backends;
-use super::build::{Routes, build_target, is_unchanged};
+use super::build::{Recipient, Routes, build_target, is_unchanged};
 use super::class::ClientClass;
 use super::gateway::network::profile;
+use super::hash_keys::HashKeys;
 use super::name::{ResourceName, ResourceNameError};
 use super::target::Target;
+use super::variant::Variant;
 use super::{Encoded, Kind, Lookup};
 
 /// Receives resource changes. It is called from the task that made the change, so it must not block.
@@ -164,7 +166,7 @@ struct Source {
     latest: Arc<Latest>,
     own: Answers,
     backends: Backends,
-    _hosts: Option<AbortOnDropHandle<()>>,
+    hosts: Option<AbortOnDropHandle<()>>,
 }
 
 /// What a topic's resources are built from.
@@ -174,6 +176,7 @@ struct Latest {
     /// The backends of each route that applies.
     resolved: Box<[Vec<Part>]>,
     outages: Outages,
+    hash_keys: HashKeys,
     /// The last assignment that was built and suits every class.
     common: Mutex<Option<Encoded>>,
 }
@@ -187,8 +190,7 @@ struct Key {
     static_clusters: bool,
     /// See [`Dialer::tls`].
     tls: Option<Box<[u8]>>,
-    /// See [`Dialer::is_armeria`].
-    is_armeria: bool,
+    variant: Variant,
     /// See [`Dialer::network_gateway`].
     network_gateway: Option<Platform>,
 }
@@ -202,8 +204,7 @@ pub(crate) struct Dialer<'a> {
     pub(crate) static_clusters: bool,
     /// The encoded fields with which a gateway calls this cluster over TLS.
     pub(crate) tls: Option<&'a [u8]>,
-    /// The released [`ClientClass`] cannot get a variant for it.
-    pub(crate) is_armeria: bool,
+    pub(crate) variant: Variant,
     /// Set for an Envoy of a network gateway.
     pub(crate) network_gateway: Option<Platform>,
 }
@@ -381,13 +382,14 @@ impl ResourceCache {
     pub(crate) fn watch_in(
         &self,
         wanted: Wanted<'_>,
-        Dialer { namespace, static_clusters, tls, is_armeria, network_gateway }: Dialer<'_>,
+        Dialer { namespace, static_clusters, tls, variant, network_gateway }: Dialer<'_>,
         watcher: &Arc<dyn Watcher>,
     ) -> (Lookup, Option<Watch>) {
         let Wanted { kind, name, client, class } = wanted;
+        let is_armeria = variant == Variant::Armeria;
         let class = if is_armeria { ClientClass::Envoy } else { class };
         let Ok(parsed) = self.resolve(name, namespace.filter(|_| kind == Kind::Lds)) else {
-            let lookup = build_target(kind, name, None, &Served::Absent, &Routes::None, None, class);
+            let lookup = build_target(kind, name, None, &Served::Absent, &Routes::None, None, class.into());
             return (if is_armeria { armeria::reduce(lookup) } else { lookup }, None);
         };
         let leg = Leg {
@@ -400,7 +402,8 @@ impl ResourceCache {
         let tls = tls.filter(|_| kind == Kind::Cds).map(Box::from);
         let static_clusters = static_clusters && kind == Kind::Rds;
         let network_gateway = network_gateway.filter(|_| kind == Kind::Cds);
-        let key = Key { kind, name: name.clone(), class, static_clusters, tls, is_armeria, network_gateway };
+        let variant = if is_armeria || matches!(kind, Kind::Cds | Kind::Eds) { variant } else { Variant::Plain };
+        let key = Key { kind, name: name.clone(), class, static_clusters, tls, variant, network_gateway };
         loop {
             let topic = self.shared.topic(&leg);
             let mut state = topic.state.lock();
@@ -483,12 +486,17 @@ impl Shared {
     }
 
     fn build(&self, key: &Key, parsed: &Target, latest: &Latest) -> Lookup {
-        if key.is_armeria {
+        if key.variant == Variant::Armeria {
             return armeria::reduce(self.encode(key, parsed, latest));
         }
         let is_renamed = key.class == ClientClass::GrpcCore && !latest.outages.is_empty();
         let has_groups = || matches!(&latest.served, Served::Present(service) if super::groups::exist(service));
-        if key.kind != Kind::Eds || parsed.host.is_some() || is_renamed || has_groups() {
+        if key.kind != Kind::Eds
+            || parsed.host.is_some()
+            || is_renamed
+            || key.variant == Variant::TonicXds
+            || has_groups()
+        {
             return self.encode(key, parsed, latest);
         }
         let mut common = latest.common.lock();
@@ -502,19 +510,19 @@ impl Shared {
         lookup
     }
 
-    fn encode(&self, key: &Key, parsed: &Target, Latest { served, routes, resolved, outages, .. }: &Latest) -> Lookup {
+    fn encode(&self, key: &Key, parsed: &Target, latest: &Latest) -> Lookup {
+        let Latest { served, routes, resolved, outages, hash_keys, .. } = latest;
         let one = self.only_pod(parsed, served);
         // The routes of a service do not apply to calls to one of its endpoints.
         let (served, routes) = one.as_ref().map_or((served, routes), |one| (one, &Routes::None));
         let resolved = (!key.static_clusters).then_some(&resolved[..]);
-        let mut lookup = build_target(key.kind, &key.name, Some(parsed), served, routes, resolved, key.class);
-        if (key.kind, key.class) == (Kind::Eds, ClientClass::GrpcCore)
-            && !outages.is_empty()
-            && let (Lookup::Present(assignment), Served::Present(service)) = (&mut lookup, served)
-        {
-            let renamed = super::endpoints::present(&key.name, service, key.class, outages);
-            *assignment = Encoded::new(key.kind, key.name.clone(), &prost::Message::encode_to_vec(&renamed));
-        }
+        let to = Recipient {
+            class: key.class,
+            variant: key.variant,
+            outages: (key.class == ClientClass::GrpcCore).then_some(outages),
+            hash_keys: (!hash_keys.is_empty() && key.variant != Variant::Armeria).then_some(hash_keys),
+        };
+        let mut lookup = build_target(key.kind, &key.name, Some(parsed), served, routes, resolved, to);
         if let (Lookup::Present(cluster), Served::Present(service), Some(platform)) =
             (&mut lookup, served, key.network_gateway)
         {
@@ -534,11 +542,10 @@ impl Shared {
 impl Topic {
     fn ask(self: &Arc<Self>, cache: &Shared) -> Source {
         let waker = Waker::from(self.clone());
-        let hosts = cache.follow_hosts(&self.leg, &waker);
         let mut own = cache.catalog.answers_to(self.leg.call()).waking(&waker);
-        let mut backends = Backends::default();
-        let latest = self.resolve(cache, own.latest(), None, &mut backends);
-        Source { latest, own, backends, _hosts: hosts }
+        let (mut backends, mut hosts) = (Backends::default(), None);
+        let latest = self.resolve(cache, own.latest(), None, &mut backends, &mut hosts);
+        Source { latest, own, backends, hosts }
     }
 
     /// Combines the catalog's answer with the current routes and the answers for their backends.
@@ -548,6 +555,7 @@ impl Topic {
         own: Served,
         before: Option<&Latest>,
         backends: &mut Backends,
+        hosts: &mut Option<AbortOnDropHandle<()>>,
     ) -> Arc<Latest> {
         let (routes, query) = (cache.routes.lock().of(&self.leg), &self.leg.query);
         let latest = backends.follow(&*cache.catalog, &self.clone().into(), |lookup| {
@@ -560,7 +568,15 @@ impl Topic {
                 _ => Box::default(),
             };
             let outages = before.map(|it| it.outages.clone().after(&it.served, &served)).unwrap_or_default();
-            Arc::new(Latest { served, routes, resolved, outages, common: Mutex::default() })
+            let hashed = match &served {
+                Served::Present(service) if service.policy.hashes_hostnames() => Some(service),
+                _ => None,
+            };
+            if hosts.is_none() && (hashed.is_some() || self.leg.pod_cluster.is_some()) {
+                *hosts = cache.follow_hosts(&query.service, self.clone().into());
+            }
+            let hash_keys = hashed.map(|service| cache.hash_keys(service)).unwrap_or_default();
+            Arc::new(Latest { served, routes, resolved, outages, hash_keys, common: Mutex::default() })
         });
         cache.suspects.update(&self.leg, before, &latest, cache.watches.load(Ordering::Relaxed));
         latest
@@ -571,7 +587,8 @@ impl Topic {
         let Some(cache) = self.cache.upgrade() else { return };
         let mut state = self.state.lock();
         let State { source: Some(source), resources, origin, .. } = &mut *state else { return };
-        let now = self.resolve(&cache, source.own.latest(), Some(&source.latest), &mut source.backends);
+        let now =
+            self.resolve(&cache, source.own.latest(), Some(&source.latest), &mut source.backends, &mut source.hosts);
         let before = std::mem::replace(&mut source.latest, now.clone());
         if let (Served::Present(before), Served::Present(now)) = (&before.served, &now.served) {
             *origin = if Arc::ptr_eq(before, now) { None } else { cache.timings.origin(&self.leg.query.service) };
@@ -581,7 +598,7 @@ impl Topic {
         let same_routes = (&before.routes, &before.resolved) == (&now.routes, &now.resolved);
         for (key, resource) in resources.iter_mut() {
             let same = is_unchanged(key.kind, &before.served, &now.served) && (same_routes || key.kind != Kind::Rds);
-            if same && !resource.names_a_pod() {
+            if same && before.hash_keys == now.hash_keys && !resource.names_a_pod() {
                 continue;
             }
             let current = cache.build(key, &resource.target(&self.leg), &now);

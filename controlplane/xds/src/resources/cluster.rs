@@ -31,7 +31,9 @@ use prost::Message;
 
 use super::class::ClientClass;
 use super::listener::over_ads;
+use super::metadata::OrderedMetadata;
 use super::route::duration;
+use super::variant::Variant;
 use super::{Encoded, balancing, outliers};
 
 /// The ORCA metrics that clients include in load reports; they report none unless listed. This costs nothing if a
@@ -51,8 +53,9 @@ pub(super) fn present(
     sharded: bool,
     policy: &Effective,
     class: ClientClass,
+    variant: Variant,
 ) -> Encoded {
-    let (lb_policy, load_balancing_policy) = balancing::present(class, policy, sharded);
+    let (lb_policy, load_balancing_policy) = balancing::present(class, variant, policy, sharded);
     let connection = &policy.connection;
     let retries = policy.retry.as_ref().filter(|_| !class.is_stock_grpc());
     let cluster = Cluster {
@@ -137,24 +140,11 @@ pub(super) fn u32_value(value: u32) -> Option<UInt32Value> {
     Some(UInt32Value { value })
 }
 
-/// `Cluster.metadata` with its keys in order. The generated type holds them in a hash map, which encodes differently
-/// each time, and a version is a hash of the bytes.
+/// `Cluster.metadata` with its keys in order.
 #[derive(Clone, PartialEq, Message)]
 struct ClusterMetadata {
     #[prost(message, optional, tag = "25")]
     metadata: Option<OrderedMetadata>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct OrderedMetadata {
-    #[prost(btree_map = "string, message", tag = "1")]
-    filter_metadata: BTreeMap<String, OrderedStruct>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct OrderedStruct {
-    #[prost(btree_map = "string, message", tag = "1")]
-    fields: BTreeMap<String, Value>,
 }
 
 impl ClusterMetadata {
@@ -174,7 +164,6 @@ impl ClusterMetadata {
             let whole = Value { kind: Some(ValueKind::BoolValue(detection.eject_whole_locality)) };
             fields.insert("ejectWholeLocality".to_owned(), whole);
         }
-        let ours = OrderedStruct { fields };
-        Self { metadata: Some(OrderedMetadata { filter_metadata: [(METADATA_FILTER.to_owned(), ours)].into() }) }
+        Self { metadata: Some(OrderedMetadata::new(METADATA_FILTER, fields)) }
     }
 }

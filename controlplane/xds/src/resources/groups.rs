@@ -9,7 +9,7 @@ use portolan_core::catalog::model::ServedService;
 use portolan_topology::policy::Strategy;
 use portolan_topology::service::{Endpoint, Health};
 
-use super::class::ClientClass;
+use super::build::Recipient;
 
 const WARMING: &str = "~warming-";
 
@@ -33,11 +33,11 @@ pub(super) fn exist(service: &ServedService) -> bool {
 
 /// The groups of one locality's `endpoints`. The first has no suffix, and is listed even if it is empty: clients recognize
 /// a priority by its localities, and rebuild one in which they recognize none.
-pub(super) fn split<'a>(endpoints: Vec<&'a Endpoint>, service: &ServedService, class: ClientClass) -> Vec<Group<'a>> {
+pub(super) fn split<'a>(endpoints: Vec<&'a Endpoint>, service: &ServedService, to: Recipient<'_>) -> Vec<Group<'a>> {
     let strategy = service.policy.strategy;
     let has_own_weights =
         strategy.keyed_by().is_some() || matches!(strategy, Strategy::WeightedRoundRobin | Strategy::Custom);
-    if !class.is_stock_grpc() || has_own_weights {
+    if !to.class.is_stock_grpc() || has_own_weights || to.variant.uses_picker(&service.policy) {
         return vec![Group { suffix: String::new(), share: 1.0, endpoints }];
     }
     let warming = |endpoint: &Endpoint| service.warming.get(&endpoint.address);

@@ -23,8 +23,10 @@ mod cluster;
 mod endpoints;
 pub mod gateway;
 pub(crate) mod groups;
+mod hash_keys;
 mod listener;
 mod matching;
+mod metadata;
 pub mod name;
 mod outages;
 mod outliers;
@@ -41,6 +43,9 @@ mod shard;
 pub mod target;
 #[cfg(test)]
 mod tests;
+pub(crate) mod variant;
+#[cfg(test)]
+mod variant_tests;
 
 /// The resource types, in the order in which updates are sent: a route must not refer to a cluster before the client
 /// has the cluster and its endpoints.

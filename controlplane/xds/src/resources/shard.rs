@@ -3,7 +3,7 @@
 
 use envoy_types::pb::envoy::config::cluster::v3::LoadBalancingPolicy;
 use envoy_types::pb::envoy::config::cluster::v3::load_balancing_policy::Policy;
-use envoy_types::pb::envoy::config::core::v3::{Metadata, TypedExtensionConfig};
+use envoy_types::pb::envoy::config::core::v3::TypedExtensionConfig;
 use envoy_types::pb::envoy::extensions::filters::http::header_to_metadata::v3::Config as HeaderToMetadata;
 use envoy_types::pb::envoy::extensions::filters::http::header_to_metadata::v3::config::{KeyValuePair, Rule};
 use envoy_types::pb::envoy::extensions::filters::network::http_connection_manager::v3::HttpFilter;
@@ -12,22 +12,13 @@ use envoy_types::pb::envoy::extensions::load_balancing_policies::subset::v3::Sub
 use envoy_types::pb::envoy::extensions::load_balancing_policies::subset::v3::subset::{
     LbSubsetFallbackPolicy, LbSubsetSelector,
 };
-use envoy_types::pb::google::protobuf::value::Kind;
-use envoy_types::pb::google::protobuf::{Struct, Value};
 use envoy_types::util::pack_any;
 
 /// The header by which a request names its shard.
 const HEADER: &str = "portolan-shard";
 /// The namespace that Envoy's load balancers read in endpoint and request metadata.
-const NAMESPACE: &str = "envoy.lb";
-const KEY: &str = "shard";
-
-/// The metadata of an endpoint of this shard.
-pub(super) fn metadata(shard: &str) -> Metadata {
-    let value = Value { kind: Some(Kind::StringValue(shard.to_owned())) };
-    let fields = Struct { fields: [(KEY.to_owned(), value)].into() };
-    Metadata { filter_metadata: [(NAMESPACE.to_owned(), fields)].into(), ..Metadata::default() }
-}
+pub(super) const NAMESPACE: &str = "envoy.lb";
+pub(super) const KEY: &str = "shard";
 
 /// Applies `policies` within the request's shard. A request with a missing or unknown shard may go to any endpoint.
 pub(super) fn subsets(policies: LoadBalancingPolicy) -> Policy {

@@ -14,8 +14,8 @@ use tokio::time::Instant;
 use super::open::OpenStream;
 use super::protocol::Standing;
 use super::protocol::holding::SyncState;
-use crate::resources::armeria;
 use crate::resources::class::{ClientClass, version_of};
+use crate::resources::variant::Variant;
 use crate::resources::{Kind, Version};
 use crate::xds_common::principal::Principal;
 
@@ -105,7 +105,7 @@ struct Streams {
 pub(super) struct Identity {
     pub(super) node: String,
     pub(super) class: ClientClass,
-    pub(super) is_armeria: bool,
+    pub(super) variant: Variant,
     pub(super) user_agent: String,
     pub(super) version: String,
     pub(super) peer: Peer,
@@ -113,12 +113,12 @@ pub(super) struct Identity {
 }
 
 impl Identity {
-    pub(super) fn new(node: &Node, peer: Peer, locality: Locality) -> Self {
+    pub(super) fn new(node: &Node, has_picker: bool, peer: Peer, locality: Locality) -> Self {
         let kept = |word: &str| word[..word.floor_char_boundary(LONGEST_WORD)].to_owned();
         Self {
             node: kept(&node.id),
             class: ClientClass::of(node),
-            is_armeria: armeria::is_client(node),
+            variant: Variant::of(node, has_picker),
             user_agent: kept(&node.user_agent_name),
             version: kept(&version_of(node)),
             peer,
@@ -252,7 +252,7 @@ impl Identity {
         subscriptions: BTreeMap<Kind, SubscriptionState>,
         now: Instant,
     ) -> ClientState {
-        let Identity { node, class, user_agent, version, peer, locality, is_armeria: _ } = self.clone();
+        let Identity { node, class, user_agent, version, peer, locality, variant: _ } = self.clone();
         ClientState {
             stream,
             node,
@@ -315,7 +315,7 @@ mod tests {
     fn what_a_client_reports_about_itself_is_kept_up_to_a_limit() {
         let long = format!("a{}", "ä".repeat(1 << 20));
         let node = Node { id: long.clone(), user_agent_name: long, ..Node::default() };
-        let identity = Identity::new(&node, Peer::default(), place("a"));
+        let identity = Identity::new(&node, false, Peer::default(), place("a"));
         assert_eq!((identity.node.len(), identity.user_agent.len()), (LONGEST_WORD - 1, LONGEST_WORD - 1));
     }
 

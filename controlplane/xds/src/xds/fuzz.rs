@@ -103,7 +103,7 @@ fn introduce(node: &Node) {
     let locality = NodeLocality::of(node, &principal)
         .locality(&TOPOLOGY, &own, &Settings::default().zones)
         .expect("it is somewhere");
-    Membership::of(node, &Identity::new(node, Peer::default(), locality), &principal, TOPOLOGY.name.as_str());
+    Membership::of(node, &Identity::new(node, false, Peer::default(), locality), &principal, TOPOLOGY.name.as_str());
 }
 
 /// The variant-specific operations.

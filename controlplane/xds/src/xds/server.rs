@@ -250,7 +250,7 @@ fn answer<V: Wire>(shared: &Arc<Shared>, only: Option<Kind>, request: http::Requ
         return refuse(shared, status);
     }
     let requests = Streaming::new_request(Requests::<V>::default(), body, None, None);
-    let stream = ClientStream::<V>::new(shared.clone(), requests, &head.extensions, only);
+    let stream = ClientStream::<V>::new(shared.clone(), requests, &head, only);
     let mut response = http::Response::new(Body::new(Responses::new(stream)));
     response.headers_mut().insert(http::header::CONTENT_TYPE, http::HeaderValue::from_static("application/grpc"));
     Box::pin(std::future::ready(Ok(response)))

@@ -14,7 +14,7 @@ use std::vec;
 use futures::{Stream, StreamExt};
 use parking_lot::Mutex;
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
-use tonic::{Extensions, Status, Streaming};
+use tonic::{Status, Streaming};
 use tracing::{debug, warn};
 
 use super::clients::{ClientState, Identity, Peer, Registered, TypeStatuses};
@@ -30,7 +30,7 @@ use crate::resources::cache::{Dialer, Wanted, Watch, Watcher};
 use crate::resources::class::ClientClass;
 use crate::resources::gateway::is_own;
 use crate::resources::name::{clusters_of, is_cluster_local};
-use crate::resources::{Kind, Lookup};
+use crate::resources::{Kind, Lookup, variant};
 use crate::xds_common::budget::{Account, Charge};
 use crate::xds_common::locality::{NodeLocality, source_of};
 use crate::xds_common::misuse::ANONYMOUS;
@@ -64,6 +64,7 @@ pub(super) struct ClientStream<V: Wire> {
     requests: Streaming<V::Message>,
     principal: Arc<Principal>,
     account: Account,
+    has_picker: bool,
     /// The only type served, or `None` for ADS.
     only: Option<Kind>,
     phase: Phase<V>,
@@ -122,14 +123,15 @@ impl<V: Wire> ClientStream<V> {
     pub(super) fn new(
         shared: Arc<Shared>,
         requests: Streaming<V::Message>,
-        peer: &Extensions,
+        head: &http::request::Parts,
         only: Option<Kind>,
     ) -> Self {
         Self {
             shared,
             requests,
-            principal: Principal::of(peer),
-            account: Account::of(peer),
+            principal: Principal::of(&head.extensions),
+            account: Account::of(&head.extensions),
+            has_picker: variant::has_picker(&head.headers),
             only,
             phase: Phase::Unknown(None),
         }
@@ -161,7 +163,7 @@ impl<V: Wire> ClientStream<V> {
         let network = Membership::of_network(node, &self.principal, &topology.name, &shared.cluster);
         let network = network.map_err(|status| End::Status(counters.refuse(status)))?;
         count(&counters.streams);
-        let identity = Identity::new(node, Peer::of(&self.principal), locality);
+        let identity = Identity::new(node, self.has_picker, Peer::of(&self.principal), locality);
         let namespace = self.principal.identity.as_ref().and_then(|id| namespace_of(id, id.trust_domain()));
         let namespace = namespace.or_else(|| metadata(node, NAMESPACE));
         let inbox = Arc::new(Inbox::default());
@@ -424,7 +426,7 @@ impl<V: Wire> State<V> {
                 namespace: self.namespace.as_deref(),
                 static_clusters,
                 tls,
-                is_armeria: self.identity.is_armeria,
+                variant: self.identity.variant,
                 network_gateway: self.membership.as_ref().and_then(|joined| joined.platform),
             };
             let (lookup, watch) = self.shared.cache.watch_in(wanted, dialer, &self.watcher);

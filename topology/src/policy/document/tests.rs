@@ -266,7 +266,8 @@ fn wrong_policies() {
     check(
         &policy("  timout: 2s"),
         &["6:3: unknown field `timout`; expected `targetRefs`, `locality`, `capacity`, `loadBalancer`, `connection`, \
-         `outlierDetection`, `timeout`, `retry`, `pathHealth`, `capacityEstimate`, `stayWithin` or `rollout`; \
+         `outlierDetection`, `timeout`, `retry`, `pathHealth`, `capacityEstimate`, `stayWithin`, `rollout` or \
+         `endpointHashKey`; \
          did you mean `timeout`?"],
     );
     check(
@@ -723,6 +724,16 @@ fn every_field_that_the_first_release_lacks_declares_its_peer_feature() {
     assert_eq!(gated("  timeout: 1s"), []);
     assert_eq!(gated("  capacityEstimate: Off"), [("policy-feedback-fields", vec!["capacityEstimate"])]);
     assert_eq!(gated("  stayWithin: Region"), [("stay-within", vec!["stayWithin"])]);
+}
+
+#[test]
+fn an_endpoint_hash_key_is_kept_and_needs_a_hashing_load_balancer() {
+    let objects = model::parse("p", &policy("  endpointHashKey: Hostname"), None).unwrap();
+    assert_eq!(model::parse("p", &objects[0].to_yaml(), None).unwrap(), objects);
+    assert_eq!(objects[0].gates()[0].1, ["endpointHashKey"]);
+    let text = policy("  endpointHashKey: Hostname\n  loadBalancer: {type: RoundRobin}");
+    let error = model::parse("p", &text, None).unwrap_err().to_string();
+    assert!(error.contains("p:6:20: `endpointHashKey` does not apply to load balancer type RoundRobin"), "{error}");
 }
 
 #[test]

@@ -12,7 +12,7 @@ use crate::document::{List, Spanned};
 use crate::duration::DurationText;
 use crate::feedback::Mode;
 use crate::names::{ClusterName, RegionName, check_label};
-use crate::policy::model::{Guard, StayWithin, TrafficPolicy, TrafficPolicySpec};
+use crate::policy::model::{EndpointHashKey, Guard, StayWithin, TrafficPolicy, TrafficPolicySpec};
 use crate::policy::{
     Backoff, Capacity, Connection, Failback, LoadBalancer, LocalityPolicy, OutlierDetection, Preference, Retry,
     RetryOn, Strategy, TargetRef, Warmup, WeightedCluster,
@@ -34,6 +34,7 @@ pub(super) struct Spec {
     capacity_estimate: Option<Spanned<ModeEntry>>,
     stay_within: Option<StayWithin>,
     rollout: Option<RolloutEntry>,
+    endpoint_hash_key: Option<Spanned<EndpointHashKey>>,
 }
 
 #[derive(Deserialize)]
@@ -214,6 +215,7 @@ impl Checks<'_> {
             let message = "`retry.perTryTimeout` is longer than `timeout`";
             self.report.error(tried.span, message).expected("at most `timeout`");
         }
+        let hash_key = spec.endpoint_hash_key;
         let spec = TrafficPolicySpec {
             target_refs: self.target_refs(&namespace, spec.target_refs),
             locality: spec.locality.map(|locality| self.locality(locality.value)),
@@ -227,7 +229,15 @@ impl Checks<'_> {
             capacity_estimate: spec.capacity_estimate.map(|mode| mode.value.0),
             stay_within: spec.stay_within,
             rollout: spec.rollout.map(|entry| self.rollout(entry)),
+            endpoint_hash_key: hash_key.map(|key| key.value),
         };
+        if let Some((key, balancer)) = hash_key.zip(spec.load_balancer.as_ref())
+            && balancer.strategy.keyed_by().is_none()
+        {
+            let message =
+                format!("`endpointHashKey` does not apply to load balancer type {}", balancer.strategy.as_str());
+            self.report.error(key.span, message).expected("`RingHash` or `Maglev`, or no `endpointHashKey`");
+        }
         TrafficPolicy { namespace, name, spec }
     }
 

@@ -6,7 +6,7 @@ use serde::Serialize;
 use crate::duration::DurationText;
 use crate::feedback::Mode;
 use crate::names::{RegionName, ServiceId};
-use crate::policy::model::{GATES, Gate, PolicyObject, StayWithin, TrafficPolicy};
+use crate::policy::model::{EndpointHashKey, GATES, Gate, PolicyObject, StayWithin, TrafficPolicy};
 use crate::policy::{
     self, Capacity, Drain, LocalityPolicy, Preference, Retry, RetryOn, Scope, TargetRef, WeightedCluster,
 };
@@ -61,6 +61,8 @@ struct TrafficSpec<'a> {
     stay_within: Option<StayWithin>,
     #[serde(skip_serializing_if = "Option::is_none")]
     rollout: Option<Rollout<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    endpoint_hash_key: Option<EndpointHashKey>,
 }
 
 #[derive(Serialize)]
@@ -295,6 +297,7 @@ impl<'a> TrafficSpec<'a> {
                 .rollout
                 .as_ref()
                 .map(|it| Rollout { regions: it.regions.as_deref(), interval: DurationText(it.interval) }),
+            endpoint_hash_key: spec.endpoint_hash_key,
         }
     }
 }

@@ -11,22 +11,29 @@ const MODES: [(&str, &str); 2] = [
     ("capacityEstimate", "Whether traffic spills by estimated capacity where none is configured"),
 ];
 
+const CHOICES: [(&str, &str, &[&str]); 2] = [
+    (
+        "stayWithin",
+        "Calls never leave the client's cluster, region or boundary. The strictest value of any policy applies.",
+        &["Cluster", "Region", "Boundary"],
+    ),
+    ("endpointHashKey", "What identifies an endpoint under RingHash and Maglev.", &["Address", "Hostname"]),
+];
+
 /// Adds the fields to the definition of TrafficPolicy.
 pub(super) fn add_fields(mut crd: CustomResourceDefinition) -> CustomResourceDefinition {
     let schemas = crd.spec.versions.iter_mut().filter_map(|it| it.schema.as_mut()?.open_api_v3_schema.as_mut());
     for fields in schemas.filter_map(|schema| schema.properties.as_mut()?.get_mut("spec")?.properties.as_mut()) {
         fields.extend(MODES.map(|(name, purpose)| (name.to_owned(), mode(purpose))));
-        fields.insert("stayWithin".to_owned(), stay_within());
+        fields.extend(CHOICES.map(|(name, description, values)| (name.to_owned(), choice(description, values))));
     }
     crd
 }
 
-fn stay_within() -> JSONSchemaProps {
-    let description =
-        "Calls never leave the client's cluster, region or boundary. The strictest value of any policy applies.";
+fn choice(description: &str, values: &[&str]) -> JSONSchemaProps {
     JSONSchemaProps {
         description: Some(description.to_owned()),
-        enum_: Some(["Cluster", "Region", "Boundary"].map(|value| JSON(json!(value))).into()),
+        enum_: Some(values.iter().map(|value| JSON(json!(value))).collect()),
         type_: Some("string".to_owned()),
         ..JSONSchemaProps::default()
     }

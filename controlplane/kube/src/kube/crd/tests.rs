@@ -69,6 +69,7 @@ fn the_schema_knows_every_field_that_the_reader_keeps() {
     let weights = json!({
         "targetRefs": [{"kind": "Namespace", "name": "shop"}],
         "locality": {"clusterWeights": [{"cluster": "use1-a", "weight": 90}]},
+        "endpointHashKey": "Hostname",
     });
     let drain = json!({
         "scope": {"region": "us-east"}, "services": ["checkout.shop"], "percent": 50, "over": "5m",

@@ -1,17 +1,17 @@
-//! Resolves the names of single Pods, with the hostnames of the local source or of another cluster's endpoint lists.
+//! Resolves the names and hash keys of Pods, with the hostnames of the local source or of another cluster's endpoint lists.
 
 use std::sync::Arc;
 use std::task::Waker;
 
-use portolan_core::catalog::call::Leg;
 use portolan_core::catalog::details::{Details, ServiceDetails};
-use portolan_core::catalog::model::Served;
+use portolan_core::catalog::model::{Served, ServedService};
 use portolan_federation::addressing::RemoteHosts;
 use portolan_federation::tracked;
 use portolan_topology::names::{ClusterName, ServiceId, ServicePort};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{ResourceCache, Shared};
+use crate::resources::hash_keys::{self, HashKeys};
 use crate::resources::target::{Target, only_host};
 
 /// The local cluster, and the hostnames of the others.
@@ -36,6 +36,12 @@ impl Shared {
         Some(only_host(served, host, &remote.unwrap_or_else(|| self.details.lock().clone())))
     }
 
+    pub(super) fn hash_keys(&self, service: &ServedService) -> HashKeys {
+        hash_keys::of(service, |cluster| {
+            self.remote_details(cluster, &service.plan.service).unwrap_or_else(|| self.details.lock().clone())
+        })
+    }
+
     /// The hostnames of `service` in `cluster`, unless that is the local one.
     fn remote_details(&self, cluster: &ClusterName, service: &ServiceId) -> Option<Arc<Details>> {
         let all = self.peers.lock().as_ref().filter(|peers| peers.own != *cluster)?.hosts.snapshots();
@@ -46,11 +52,10 @@ impl Shared {
         Some(Arc::new(Details { synced: true, services: [(service.clone(), details)].into() }))
     }
 
-    /// Wakes `changed` when the hostnames that `leg` needs from another cluster may have changed.
-    pub(super) fn follow_hosts(&self, leg: &Leg, changed: &Waker) -> Option<AbortOnDropHandle<()>> {
-        leg.pod_cluster.as_ref()?;
+    /// Wakes `changed` when the hostnames of `service` in another cluster may have changed.
+    pub(super) fn follow_hosts(&self, service: &ServiceId, changed: Waker) -> Option<AbortOnDropHandle<()>> {
         let mut hosts = self.peers.lock().as_ref()?.hosts.clone();
-        let (service, changed) = (leg.query.service.clone(), changed.clone());
+        let service = service.clone();
         let follow = async move {
             while hosts.changed().await {
                 if hosts.read(|_, services| services.contains(&service)) {
