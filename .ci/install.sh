@@ -83,6 +83,7 @@ check_archive() {
   tar -xzf "$archive"
   cd "${archive%.tar.gz}"
   for file in LICENSE chart/portolan/Chart.yaml schemas/{topology,policy,scenario}.schema.json \
+    client/{go/go.mod,java/pom.xml,node/package.json} client/{go,java,node}/{README.md,LICENSE} \
     completions/{portolan,portolan-chaos}.{bash,fish} completions/_{portolan,portolan-chaos}; do
     [ -s "$file" ] || fail "the archive has no $file"
   done

@@ -33,6 +33,7 @@ for program in portolan portolan-chaos; do
 done
 cp -RL deploy/helm/portolan "$stage/chart/"
 cp -RL schemas examples LICENSE README.md CHANGELOG.md "$stage/"
+scripts/packages.sh "$stage/client"
 tar -C "$scratch" --owner=0 --group=0 --numeric-owner -czf "$out/$name.tar.gz" "$name"
 
 # SHA256SUMS covers every archive in DIR, so that builds for several platforms can be collected there.

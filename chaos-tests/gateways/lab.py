@@ -70,10 +70,10 @@ class Lab(unittest.TestCase):
     def portolan(self, line, cluster="east", check=True):
         return self.output(PORTOLAN, *line.split(), "--address", f"{PLANES[cluster]}:7480", check=check)
 
-    def policy(self, **spec):
-        metadata = {"name": "cart", "namespace": "shop"}
+    def policy(self, name="cart", **spec):
+        metadata = {"name": name, "namespace": "shop"}
         header = {"apiVersion": "portolan.dev/v1alpha1", "kind": "TrafficPolicy", "metadata": metadata}
-        self.write("policy.json", header | {"spec": spec | {"targetRefs": [{"kind": "Service", "name": "cart"}]}})
+        self.write("policy.json", header | {"spec": spec | {"targetRefs": [{"kind": "Service", "name": name}]}})
         self.until(lambda: self.portolan("policy apply -f policy.json"))
 
     def curl(self, *arguments):

@@ -7,8 +7,8 @@ cd "$built/go"
 go list -f '{{.ImportPath}} package {{.Name}}' portolan.dev/client | sed 's/^/go: /'
 go doc -short portolan.dev/client | sed 's/^/go: /'
 
-jar=$(echo "$built"/package/target/*.jar)
-grep -v '^version=\|^#' "$built/package/target/maven-archiver/pom.properties" | sort | sed 's/^/java: /'
+jar=$(echo "$built"/client/java/target/*.jar)
+grep -v '^version=\|^#' "$built/client/java/target/maven-archiver/pom.properties" | sort | sed 's/^/java: /'
 jar --list --file "$jar" | sed -n 's|^META-INF/services/\(..*\)|java: provides \1|p'
 for class in $(jar --list --file "$jar" | sed -n 's/\.class$//p' | sort); do
   javap -protected -classpath "$jar" "$class" |

@@ -15,7 +15,8 @@ from lab import BLOCK, PLANES, PORTOLAN, Lab
 from pods import PORTS, TARGET_OFFSET, service
 
 CALLERS = os.environ["CALLERS"]
-JAVA = ["java", "-XX:TieredStopAtLevel=1", "-cp", f"{CALLERS}/java/classes:{CALLERS}/java/lib/*"]
+JAVA = ["java", "-XX:TieredStopAtLevel=1", "-cp", f"{CALLERS}/java/target/classes:{CALLERS}/java/lib/*"]
+PACKAGED = ("go", "java", "node")
 COMMANDS = {
     "go": [f"{CALLERS}/go/bin/caller"],
     "java": [*JAVA, "dev.portolan.interop.Caller"],
@@ -27,7 +28,7 @@ COMMANDS = {
 class Backend:
     def __init__(self, name, zone, address, weight, workers):
         self.name, self.zone, self.address, self.weight, self.ready = name, zone, address, weight, True
-        self.connections, self.work = set(), lambda _: None
+        self.connections, self.work, self.code = set(), lambda _: None, grpc.StatusCode.OK
         methods = {"Call": grpc.unary_unary_rpc_method_handler(self.answer)}
         handler = grpc.method_handlers_generic_handler("portolan.chaos.v1.Echo", methods)
         self.server = grpc.server(ThreadPoolExecutor(workers), [handler])
@@ -37,6 +38,8 @@ class Backend:
     def answer(self, _, context):
         agent = dict(context.invocation_metadata())["user-agent"]
         self.connections.add((agent, context.peer()))
+        if (code := self.code) != grpc.StatusCode.OK:
+            context.abort(code, "injected")
         self.work(agent)
         return bytes([10, len(self.name)]) + self.name.encode()
 
@@ -50,10 +53,10 @@ class Backend:
 class Caller:
     """Calls at `rate`, and records the finished calls."""
 
-    def __init__(self, kind, target, bootstrap):
+    def __init__(self, kind, program, target, bootstrap):
         self.kind, self.rate, self.open, self.calls = kind, 20, {}, []
         env = os.environ | {"GRPC_XDS_BOOTSTRAP_CONFIG": bootstrap, "GRPC_EXPERIMENTAL_XDS_BOOTSTRAP_CALL_CREDS": "true"}
-        command = [*COMMANDS[kind], "--target", f"xds:///{target}", "--rate", "0", "--timeout", "60"]
+        command = [*program, "--target", f"xds:///{target}", "--rate", "0", "--timeout", "60"]
         self.process = subprocess.Popen(command, env=env, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
         self.process.stdout.readline()
         self.stopped, self.threads = threading.Event(), [threading.Thread(target=it) for it in (self.send, self.receive)]
@@ -87,6 +90,8 @@ class Caller:
 
 
 class Clients(Lab):
+    commands = COMMANDS
+
     def setUp(self):
         super().setUp()
         self.write_topology({})
@@ -115,7 +120,8 @@ class Clients(Lab):
         flags = [*line.split(), *(f"--tls-{flag}={self.folder}/certs/{file}.pem" for flag, file in files.items())]
         callers = []
         for kind in kinds:
-            callers.append(Caller(kind, f"{name}.shop", bootstrap or self.output(PORTOLAN, *flags, f"--node-id={kind}")))
+            text = bootstrap or self.output(PORTOLAN, *flags, f"--node-id={kind}")
+            callers.append(Caller(kind, self.commands[kind], f"{name}.shop", text))
             self.addCleanup(callers[-1].stop)
         self.until(lambda: self.assertEqual([it.kind for it in callers if not it.calls], []))
         self.assert_no_failure(callers)

@@ -1,4 +1,4 @@
-"""The 99th percentile of latency while four pods are replaced by cold ones, with and without warm-up."""
+"""The 99th percentile of latency while four pods are replaced by cold ones, with and without warm-up, under the stock policies."""
 
 import statistics
 import time
@@ -22,6 +22,7 @@ class Rollout(Clients):
     def test_rollout(self):
         fleets, callers, results = {}, [], {kind: [] for kind in COMMANDS}
         for kind in COMMANDS:
+            self.policy(kind, loadBalancer={"leastRequest": {"choiceCount": 2}})
             fleets[kind] = [self.new_pod(float("-inf")) for _ in range(PODS)]
             self.publish(fleets[kind], kind)
             callers += self.start([kind], kind)

@@ -5,10 +5,8 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 import grpc
-from callers import CALLERS, Clients
+from callers import CALLERS, PACKAGED, Clients
 from lab import PLANES, PORTOLAN
-
-PACKAGED = ("go", "java", "node")
 
 
 class Packages(Clients):
@@ -43,6 +41,20 @@ class Packages(Clients):
         self.publish([self.backend("pod")])
         self.start(PACKAGED, bootstrap=bootstrap.replace("/var/run/secrets/portolan.dev", str(self.folder)))
         self.assertEqual(sent, {f"Bearer e30.{claims}.c2ln"})
+
+    def test_keys_in_the_formats_of_cert_manager_are_read(self):
+        self.publish([self.backend("pod")])
+        extensions = "-addext subjectAltName=URI:spiffe://lab/client/dev -addext basicConstraints=CA:FALSE"
+        for algorithm, option in (("EC", "ec_paramgen_curve:P-256"), ("RSA", "rsa_keygen_bits:2048")):
+            for line in (
+                f"genpkey -algorithm {algorithm} -pkeyopt {option} -out key.pem",
+                "pkey -in key.pem -traditional -out certs/client-key.pem",
+                f"req -key key.pem -subj /CN=client -CA certs/ca.pem -CAkey certs/ca-key.pem -out certs/client.pem {extensions}",
+            ):
+                self.output("openssl", *line.split())
+            self.assertIn(f"BEGIN {algorithm} PRIVATE KEY", (self.folder / "certs/client-key.pem").read_text())
+            with self.subTest(algorithm):
+                self.start(PACKAGED)
 
     def relay(self):
         """A TLS server in front of the control plane, which takes tokens only on Kubernetes, and the tokens sent to it."""

@@ -13,8 +13,13 @@ def load(callers):
 
 
 class Shares(Clients):
+    has_groups = False
+
     def test_weights_apply_and_their_load_reports_are_merged(self):
         self.publish([self.backend("large", 17), self.backend("medium", 2), self.backend("small")])
+        for pod in self.pods:
+            # Otherwise latency is only the scheduler's noise, which the picker would follow.
+            pod.work = lambda _: time.sleep(0.005)
         load(callers := self.start())
         since = time.monotonic()
         time.sleep(18)
@@ -30,6 +35,9 @@ class Shares(Clients):
     def test_a_new_pod_follows_its_ramp_and_disturbs_no_call_or_connection(self):
         old, new, window = self.backend("old"), self.backend("new"), 24
         self.addCleanup((release := new.hold_first_calls()).set)
+        if not self.has_groups:
+            # An open call must survive a change of group. The picker has no groups, and rightly takes that call for load.
+            release.set()
         self.publish([old], warmup=f"{window}s")
         # The pods that a control plane finds at its start are warm.
         self.kill("east")
@@ -50,7 +58,8 @@ class Shares(Clients):
                 ratio = answers.count("new") / len(answers) / expected
                 with self.subTest(client=caller.kind, start=start):
                     self.assertTrue(0.3 < ratio <= 1.5, ratio)
-            self.assertGreater(max(call.took for call in caller.calls), window)
+            if self.has_groups:
+                self.assertGreater(max(call.took for call in caller.calls), window)
         self.assertEqual(old.connections, connections)
         self.assert_no_failure(callers)
 
@@ -87,3 +96,13 @@ class Shares(Clients):
         self.assertEqual(open_calls(), 1)
         release.set()
         self.until(lambda: self.assertEqual(open_calls(), 0))
+
+
+class SharesWithStockPolicies(Shares):
+    """The same with groups, which the libraries also get without a package."""
+
+    has_groups = True
+
+    def setUp(self):
+        super().setUp()
+        self.policy(loadBalancer={"leastRequest": {"choiceCount": 2}})

@@ -4,7 +4,7 @@
   <groupId>dev.portolan</groupId>
   <artifactId>portolan-grpc</artifactId>
   <version>0.1.3</version>
-  <description>Connects grpc-java to a Portolan control plane with TLS, a token and keepalive</description>
+  <description>Portolan's load balancer for grpc-java, with TLS, a token and keepalive to the control plane</description>
   <licenses><license><name>Apache-2.0</name></license></licenses>
 
   <properties>
@@ -15,12 +15,16 @@
 
   <dependencies>
     <dependency><groupId>io.grpc</groupId><artifactId>grpc-xds</artifactId><version>${grpc.version}</version></dependency>
+    <dependency><groupId>io.grpc</groupId><artifactId>grpc-stub</artifactId><version>${grpc.version}</version></dependency>
+    <dependency><groupId>io.grpc</groupId><artifactId>grpc-util</artifactId><version>${grpc.version}</version></dependency>
     <dependency><groupId>com.google.code.gson</groupId><artifactId>gson</artifactId><version>2.14.0</version></dependency>
+    <dependency><groupId>org.junit.jupiter</groupId><artifactId>junit-jupiter</artifactId><version>5.14.5</version><scope>test</scope></dependency>
   </dependencies>
 
   <build>
     <plugins>
       <plugin><artifactId>maven-resources-plugin</artifactId><version>3.3.1</version></plugin>
+      <plugin><artifactId>maven-surefire-plugin</artifactId><version>3.5.4</version></plugin>
       <plugin>
         <artifactId>maven-compiler-plugin</artifactId>
         <version>3.14.0</version>

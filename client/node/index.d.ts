@@ -1,2 +1,2 @@
-/** Registers `xds:///` targets. Call it before creating a client, in place of `register` of `@grpc/grpc-js-xds`. */
+/** Registers `xds:///` targets and Portolan's picker. Call it before creating a client, in place of `register` of `@grpc/grpc-js-xds`. */
 export function register(): void;

@@ -3,6 +3,7 @@
 
 const fs = require('node:fs');
 const grpc = require('@grpc/grpc-js');
+const { registerPicker } = require('./balancer');
 
 /**
  * @typedef {{type: string, config?: Record<string, string>}} Credentials
@@ -68,10 +69,30 @@ function tls(server) {
 }
 
 /**
- * @param {Bootstrap} bootstrap
+ * Tells the control plane, on each stream of `channel`, that the load balancing policy is registered.
+ * @param {grpc.Channel} channel
+ * @param {string} policy
  * @returns {void}
  */
-function install(bootstrap) {
+function advertise(channel, policy) {
+  const createCall = channel.createCall.bind(channel);
+  channel.createCall = (...args) => {
+    const call = createCall(...args);
+    const start = call.start.bind(call);
+    call.start = (metadata, listener) => {
+      metadata.set('portolan-lb-policies', policy);
+      start(metadata, listener);
+    };
+    return call;
+  };
+}
+
+/**
+ * @param {Bootstrap} bootstrap
+ * @param {string | undefined} policy
+ * @returns {void}
+ */
+function install(bootstrap, policy) {
   /** @type {Map<string, Override>} */
   const overrides = new Map();
   for (const server of [bootstrap, ...Object.values(bootstrap.authorities ?? {})].flatMap((it) => it.xds_servers ?? [])) {
@@ -89,7 +110,9 @@ function install(bootstrap) {
     construct(stock, [target, credentials, options], subclass) {
       const ours = overrides.get(target);
       const chosen = ours ? [ours.credentials ?? credentials, { ...options, ...ours.options }] : [credentials, options];
-      return Reflect.construct(stock, [target, ...chosen], subclass);
+      const created = Reflect.construct(stock, [target, ...chosen], subclass);
+      if (ours && policy) advertise(created, policy);
+      return created;
     },
   });
   Object.assign(channel, { ChannelImplementation });
@@ -115,7 +138,7 @@ function register() {
   if (isRegistered) return;
   checkLibraries();
   const bootstrap = readBootstrap();
-  if (bootstrap) install(bootstrap);
+  if (bootstrap) install(bootstrap, registerPicker());
   reuseConnections();
   require('@grpc/grpc-js-xds').register();
   isRegistered = true;

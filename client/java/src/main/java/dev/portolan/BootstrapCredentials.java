@@ -5,8 +5,11 @@ import io.grpc.CompositeChannelCredentials;
 import io.grpc.TlsChannelCredentials;
 import io.grpc.xds.XdsCredentialsProvider;
 import java.io.File;
+import java.io.FileInputStream;
 import java.io.IOException;
+import java.io.InputStream;
 import java.io.UncheckedIOException;
+import java.nio.file.Path;
 import java.util.Map;
 
 /** Replaces grpc-java's {@code tls} bootstrap credentials, which ignore their files. gRPC finds it on the class path. */
@@ -35,7 +38,9 @@ public final class BootstrapCredentials extends XdsCredentialsProvider {
         tls.trustManager(new File(ca));
       }
       if (files.get("certificate_file") instanceof String chain && files.get("private_key_file") instanceof String key) {
-        tls.keyManager(new File(chain), new File(key));
+        try (InputStream certificates = new FileInputStream(chain)) {
+          tls.keyManager(certificates, PrivateKeys.asPkcs8(Path.of(key), Path.of(chain)));
+        }
       }
       return CompositeChannelCredentials.create(tls.build(), new Tokens());
     } catch (IOException error) {

@@ -1,8 +1,6 @@
 package dev.portolan;
 
-import com.google.gson.JsonElement;
 import com.google.gson.JsonObject;
-import com.google.gson.JsonParser;
 import io.grpc.CallCredentials;
 import io.grpc.Metadata;
 import io.grpc.Status;
@@ -10,7 +8,6 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.HashMap;
-import java.util.List;
 import java.util.Map;
 import java.util.concurrent.Executor;
 
@@ -21,27 +18,9 @@ final class Tokens extends CallCredentials {
   private final Map<String, Path> filesByServer = new HashMap<>();
 
   Tokens() throws IOException {
-    String file = setting("GRPC_XDS_BOOTSTRAP", "io.grpc.xds.bootstrap");
-    String text = file == null ? setting("GRPC_XDS_BOOTSTRAP_CONFIG", "io.grpc.xds.bootstrapConfig") : Files.readString(Path.of(file));
-    JsonObject bootstrap = JsonParser.parseString(text == null ? "{}" : text).getAsJsonObject();
-    addServers(bootstrap);
-    if (bootstrap.get("authorities") instanceof JsonObject authorities) {
-      authorities.asMap().values().forEach(authority -> addServers(authority.getAsJsonObject()));
-    }
-  }
-
-  private static String setting(String variable, String property) {
-    return System.getenv().getOrDefault(variable, System.getProperty(property));
-  }
-
-  private static List<JsonObject> objects(JsonObject parent, String key) {
-    return parent.has(key) ? parent.getAsJsonArray(key).asList().stream().map(JsonElement::getAsJsonObject).toList() : List.of();
-  }
-
-  private void addServers(JsonObject parent) {
-    for (JsonObject server : objects(parent, "xds_servers")) {
+    for (JsonObject server : Bootstrap.read().servers()) {
       String uri = server.get("server_uri").getAsString();
-      for (JsonObject credentials : objects(server, "call_creds")) {
+      for (JsonObject credentials : Bootstrap.objects(server, "call_creds")) {
         if (credentials.get("config") instanceof JsonObject config && config.has("jwt_token_file")) {
           filesByServer.put(uri.substring(uri.lastIndexOf('/') + 1), Path.of(config.get("jwt_token_file").getAsString()));
         }
