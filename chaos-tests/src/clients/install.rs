@@ -15,6 +15,8 @@ use crate::logs::tail;
 const DONE: &str = "done";
 const LOCK: &str = "lock";
 const LOG: &str = "install.log";
+/// Names the directory that `stock-clients/build.sh` prints, whose clients then replace the stock ones.
+const PACKAGED: &str = "PORTOLAN_TEST_PACKAGED_CLIENTS";
 /// How long one command may take: the network may be slow, and Go builds for a minute.
 const COMMAND_WITHIN: Duration = Duration::from_secs(420);
 
@@ -49,6 +51,9 @@ pub(crate) enum InstallError {
 
 /// Installs `recipe` under `cache` unless it is already installed, and returns its directory.
 pub(crate) async fn install(recipe: &'static Recipe, cache: &Path) -> Result<PathBuf, InstallError> {
+    if let Some(folder) = packaged(recipe) {
+        return Ok(folder);
+    }
     for tool in recipe.tools {
         if !on_path(tool.program) {
             return Err(InstallError::Missing(tool));
@@ -65,6 +70,11 @@ pub(crate) async fn install(recipe: &'static Recipe, cache: &Path) -> Result<Pat
     }
     File::create(folder.join(DONE)).map_err(|source| InstallError::Folder { path: folder.clone(), source })?;
     Ok(folder)
+}
+
+/// The directory of the client with Portolan's package, if that replaces `recipe` in this run.
+pub(crate) fn packaged(recipe: &Recipe) -> Option<PathBuf> {
+    Some(Path::new(&std::env::var_os(PACKAGED)?).join(recipe.packaged()?))
 }
 
 fn on_path(program: &str) -> bool {

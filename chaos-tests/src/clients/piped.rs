@@ -2,6 +2,8 @@
 //!
 //! The runner thus schedules and times the calls of every language in the same way. The process first prints a JSON line
 //! that introduces it. Then it reads call IDs, and prints an [`Answer`] for each as soon as the call ends.
+//!
+//! The stock gRPC programs open a channel for each name that follows an `@` in an ID.
 
 use std::collections::HashMap;
 use std::io::Write;
@@ -39,7 +41,8 @@ type Pending = Arc<Mutex<HashMap<String, oneshot::Sender<Answer>>>>;
 /// The runner's end of the pipes.
 #[derive(Debug, Clone)]
 pub(crate) struct Piped {
-    calls: mpsc::UnboundedSender<oneshot::Sender<Answer>>,
+    calls: mpsc::UnboundedSender<(usize, oneshot::Sender<Answer>)>,
+    channel: usize,
 }
 
 impl Piped {
@@ -52,9 +55,10 @@ impl Piped {
         let pending = Pending::default();
         let sent = Arc::clone(&pending);
         tokio::spawn(async move {
-            for id in 0_u64.. {
-                let Some(waiting) = requested.recv().await else { break };
-                sent.lock().insert(id.to_string(), waiting);
+            for number in 0_u64.. {
+                let Some((channel, waiting)) = requested.recv().await else { break };
+                let id = if channel == 0 { number.to_string() } else { format!("{number}@{channel}") };
+                sent.lock().insert(id.clone(), waiting);
                 if input.write_all(format!("{id}\n").as_bytes()).await.is_err() {
                     break;
                 }
@@ -69,13 +73,19 @@ impl Piped {
                 }
             }
         });
-        Self { calls }
+        Self { calls, channel: 0 }
+    }
+
+    /// The same process, calling over another of its channels. Each has its own load balancer.
+    #[cfg(feature = "suites")]
+    pub(crate) fn on_channel(&self, channel: usize) -> Self {
+        Self { channel, ..self.clone() }
     }
 
     /// One call. `timeout` is the deadline that the process was started with.
     pub(crate) async fn call(&self, timeout: Duration) -> Result<CallReply, String> {
         let (waiting, answer) = oneshot::channel();
-        self.calls.send(waiting).map_err(|_| "the client's process has exited")?;
+        self.calls.send((self.channel, waiting)).map_err(|_| "the client's process has exited")?;
         match tokio::time::timeout(timeout + GRACE, answer).await {
             Ok(Ok(Answer { error: Some(error), .. })) => Err(error.replace(char::is_control, " ")),
             Ok(Ok(Answer { backend, callee, .. })) => Ok(CallReply { backend, callee }),

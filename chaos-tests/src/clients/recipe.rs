@@ -30,6 +30,12 @@ impl Recipe {
     pub(crate) fn key(&self) -> String {
         format!("{}-{:016x}", self.name, xxh3_64(format!("{self:?}").as_bytes()))
     }
+
+    /// The folder in which `stock-clients/build.sh` builds this client with Portolan's package, if there is one.
+    pub(crate) fn packaged(&self) -> Option<&'static str> {
+        let folders = [(&GRPC_GO, "go"), (&GRPC_JAVA, "java"), (&GRPC_JS, "node")];
+        folders.into_iter().find(|(recipe, _)| *recipe == self).map(|(_, folder)| folder)
+    }
 }
 
 const PYTHON: Tool = Tool { program: "python3", what: "Python 3.10 or 3.11 with venv" };

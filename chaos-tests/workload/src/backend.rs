@@ -2,6 +2,7 @@
 
 pub mod load_report;
 mod queue;
+mod workers;
 
 use std::io::Write;
 use std::sync::Arc;
@@ -12,13 +13,14 @@ use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::net::TcpListener;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tonic::transport::server::{Server, TcpIncoming};
 use tonic::{Code, Request, Response, Status};
 use tower::util::MapResponseLayer;
 
 use self::queue::Queue;
+use self::workers::Workers;
 use crate::caller::Caller;
 use crate::echo::echo_server::{Echo, EchoServer};
 use crate::echo::{CallReply, CallRequest};
@@ -70,7 +72,7 @@ pub struct Backend {
     queue: Option<Mutex<Queue>>,
     quota: Mutex<Quota>,
     orca: bool,
-    workers: Option<Semaphore>,
+    workers: Option<Workers>,
     callee: Option<Caller>,
     /// Cloned by each call in flight, so its reference count tracks their number.
     open: Arc<()>,
@@ -93,7 +95,7 @@ impl Backend {
             queue: limits.capacity.map(|capacity| Mutex::new(Queue::new(capacity, limits.queue))),
             quota: Mutex::default(),
             orca: limits.orca,
-            workers: limits.workers.map(Semaphore::new),
+            workers: limits.workers.map(Workers::new),
             callee,
             open: Arc::default(),
         }
@@ -130,10 +132,9 @@ impl Echo for Backend {
         }
         let behavior = *self.behavior.lock();
         if let Some(workers) = &self.workers {
-            let _worker = workers.acquire().await;
             // The mean of two draws has a long tail, but few calls that take no time.
             let work: f64 = (0..2).map(|_| exponential(&mut self.random.lock()) / 2.0).sum();
-            tokio::time::sleep(behavior.latency.mul_f64(work)).await;
+            workers.work(behavior.latency.mul_f64(work)).await;
         } else {
             // Simulates work. The caller enforces the deadline.
             tokio::time::sleep_until(start + method.latency.unwrap_or(behavior.latency)).await;
@@ -152,6 +153,8 @@ impl Echo for Backend {
         let mut report = load_report::report(Arc::strong_count(&open) - 1);
         if let Some(queue) = self.queue.as_ref().filter(|_| self.orca) {
             (report.rps_fractional, report.cpu_utilization) = queue.lock().load(Instant::now());
+        } else if let Some(workers) = self.workers.as_ref().filter(|_| self.orca) {
+            (report.rps_fractional, report.cpu_utilization) = workers.load();
         }
         let mut response = Response::new(CallReply { backend: self.name.clone(), callee });
         response.extensions_mut().insert(report);

@@ -2,6 +2,7 @@
 //
 // The first line says which client this is. Each later line counts what ended since the one before, by backend or by error.
 // With a rate of 0 it makes one call for each line of its input instead, and prints each result with that line as its id.
+// Each name after an @ in an id has a channel of its own.
 "use strict";
 
 const { parseArgs } = require("node:util");
@@ -25,10 +26,12 @@ function ended(error, backend) {
   counts[key] = (counts[key] ?? 0) + 1;
 }
 
-function callOnRequest(client, timeout) {
+function callOnRequest(first, dial, timeout) {
+  const clients = { "": first };
   const lines = readline.createInterface({ input: process.stdin });
   lines.on("close", () => process.exit(0));
   lines.on("line", (id) => {
+    const client = (clients[id.split("@")[1] ?? ""] ??= dial());
     const deadline = Date.now() + timeout * 1000;
     const report = (error, backend) => say(error ? { id, error: `${grpc.status[error.code]}: ${error.details}` } : { id, backend });
     client.makeUnaryRequest(METHOD, (bytes) => bytes, backendOf, Buffer.alloc(0), new grpc.Metadata(), { deadline }, report);
@@ -44,8 +47,9 @@ function main() {
   // Of every second call: a route tells them by it.
   const [plain, blue] = [new grpc.Metadata(), new grpc.Metadata()];
   blue.set("lane", "blue");
-  const client = new grpc.Client(target, grpc.credentials.createInsecure());
-  if (Number(rate) === 0) return callOnRequest(client, Number(timeout));
+  const dial = () => new grpc.Client(target, grpc.credentials.createInsecure());
+  const client = dial();
+  if (Number(rate) === 0) return callOnRequest(client, dial, Number(timeout));
   let made = 0;
   const call = () => {
     const deadline = Date.now() + Number(timeout) * 1000;

@@ -2,6 +2,7 @@
 
 The first line says which client this is. Each later line counts what ended since the one before, by backend or by error.
 With a rate of 0 it makes one call for each line of its input instead, and prints each result with that line as its id.
+Each name after an @ in an id has a channel of its own.
 """
 
 import argparse
@@ -66,9 +67,10 @@ def report(call_id: str, call: grpc.Future) -> None:
         say({"id": call_id, "error": f"{call.code().name}: {call.details()}"})
 
 
-def call_on_request(channel: grpc.Channel, timeout: float) -> None:
-    call = channel.unary_unary(METHOD)
+def call_on_request(first: grpc.Channel, target: str, timeout: float) -> None:
+    calls = collections.defaultdict(lambda: grpc.insecure_channel(target).unary_unary(METHOD), {"": first.unary_unary(METHOD)})
     for line in sys.stdin:
+        call = calls[line.strip().partition("@")[2]]
         call.future(b"", timeout=timeout).add_done_callback(functools.partial(report, line.strip()))
 
 
@@ -82,7 +84,7 @@ def main():
 
     say({"client": "grpcio", "version": grpc.__version__})
     if options.rate == 0:
-        call_on_request(channel, options.timeout)
+        call_on_request(channel, options.target, options.timeout)
         return
     counts = Counts()
     threading.Thread(target=say_counts, args=[counts], daemon=True).start()

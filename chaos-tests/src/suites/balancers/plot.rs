@@ -3,9 +3,8 @@
 use std::fmt::Write as _;
 
 use super::{OBJECTIVE_MS, SIZES, Series, Speeds, Strategy};
+use crate::clients::Kind;
 
-/// One color per strategy, distinguishable for readers with color blindness.
-const COLORS: [&str; 6] = ["#777777", "#e69f00", "#d55e00", "#cc79a7", "#56b4e9", "#0072b2"];
 /// The range of the latency axis in milliseconds. Higher values are drawn at the top.
 const LOWEST: f64 = 300.0;
 const HIGHEST: f64 = 900.0;
@@ -20,10 +19,29 @@ fn y(milliseconds: f64) -> f64 {
     280.0 - 240.0 * ((milliseconds - LOWEST) / (HIGHEST - LOWEST)).clamp(0.0, 1.0)
 }
 
+/// One color per library, distinguishable for readers with color blindness. Portolan's picker has the solid lines.
+fn style(strategy: Strategy) -> (&'static str, &'static str) {
+    let color = match strategy.kind() {
+        _ if strategy == Strategy::PerConnection => "#777777",
+        Kind::GrpcGo => "#d55e00",
+        Kind::GrpcJava => "#e69f00",
+        Kind::GrpcJs => "#009e73",
+        Kind::Grpcio => "#56b4e9",
+        Kind::Envoy => "#cc79a7",
+        Kind::Rust => "#0072b2",
+    };
+    let dashes = match strategy {
+        _ if strategy == Strategy::RustDefault || strategy.stock().is_some() => "none",
+        Strategy::GoRoundRobin | Strategy::NodeRoundRobin | Strategy::PythonRoundRobin => "2 3",
+        _ => "7 3",
+    };
+    (color, dashes)
+}
+
 pub(super) fn draw(all: &[Series]) -> String {
     let mut svg = String::from(
-        "<svg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 900 385' font-family='sans-serif' font-size='13' role='img'>\n\
-         <title>p99 latency by number of backends</title><rect width='900' height='385' fill='white'/>\n",
+        "<svg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 900 430' font-family='sans-serif' font-size='13' role='img'>\n\
+         <title>p99 latency by number of backends</title><rect width='900' height='430' fill='white'/>\n",
     );
     // Writing to a String cannot fail.
     for (index, speeds) in Speeds::ALL.into_iter().enumerate() {
@@ -39,22 +57,23 @@ pub(super) fn draw(all: &[Series]) -> String {
             let _ = writeln!(svg, "<text x='{:.0}' y='298'>{size}</text>", x(size));
         }
         svg.push_str("<text x='245' y='316'>backends</text>\n");
-        for (series, color) in all.iter().filter(|series| series.speeds == speeds).zip(COLORS) {
+        for series in all.iter().filter(|series| series.speeds == speeds) {
+            let (color, dashes) = style(series.strategy);
             let points = series.points.iter().map(|point| format!("{:.0},{:.0}", x(point.backends), y(point.p99_ms)));
             let points = points.collect::<Vec<_>>();
             let dots: String = points.iter().flat_map(|point| ["M", point, "h0"]).collect();
             let _ = writeln!(
                 svg,
-                "<polyline points='{}' fill='none' stroke='{color}' stroke-width='2'/>",
+                "<polyline points='{}' fill='none' stroke='{color}' stroke-width='2' stroke-dasharray='{dashes}'/>",
                 points.join(" ")
             );
             let _ = writeln!(svg, "<path d='{dots}' stroke='{color}' stroke-width='6' stroke-linecap='round'/>");
         }
         svg.push_str("</g>\n");
     }
-    for (index, (strategy, color)) in Strategy::ALL.into_iter().zip(COLORS).enumerate() {
-        let (x, y) = (130 + 240 * (index / 2), 345 + 22 * (index % 2));
-        let _ = writeln!(svg, "<path d='M{x} {y}h24' stroke='{color}' stroke-width='4'/>");
+    for (index, strategy) in all.iter().filter(|it| it.speeds == Speeds::Equal).map(|it| it.strategy).enumerate() {
+        let ((color, dashes), x, y) = (style(strategy), 40 + 230 * (index / 4), 345 + 22 * (index % 4));
+        let _ = writeln!(svg, "<path d='M{x} {y}h24' stroke='{color}' stroke-width='3' stroke-dasharray='{dashes}'/>");
         let _ = writeln!(svg, "<text x='{x}' y='{y}' dx='30' dy='4'>{}</text>", strategy.name());
     }
     svg + "</svg>\n"

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,15 +10,15 @@ use std::time::Duration;
 use anyhow::Context;
 use futures::future::try_join_all;
 use portolan_topology::topology::Topology;
-use portolan_workload::backend::exponential;
+use portolan_workload::backend::{Behavior, exponential};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde::Serialize;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
-use super::{SIZES, Speeds, Strategy};
+use super::{Speeds, Strategy};
 use crate::backend::LISTENING;
 use crate::clients::piped::Piped;
 use crate::measure::percentile;
@@ -30,7 +31,7 @@ use crate::runner::manifests::{self, Pod, Readiness};
 use crate::runner::policy::PolicyWriter;
 use crate::runner::portolan::Portolan;
 use crate::runner::process::{Launch, Process};
-use crate::runner::{Installed, RunPaths, Site};
+use crate::runner::{RunPaths, Site};
 use crate::scenario::{API_VERSION, Experiment};
 use crate::suites::checks::eventually;
 use crate::suites::planes::{PATIENCE, PORT};
@@ -40,10 +41,13 @@ const CLIENTS: usize = 24;
 const DEMAND: f64 = 480.0;
 /// A backend works on this many calls at a time, each for `WORK` on average: 80 calls a second.
 const WORKERS: u32 = 8;
-const WORK: Duration = Duration::from_millis(100);
+pub(super) const WORK: Duration = Duration::from_millis(100);
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// The start of each measurement that is not counted.
-const SETTLING: Duration = Duration::from_secs(2);
+pub(super) const SETTLING: Duration = Duration::from_secs(2);
+
+/// A call's latency and backend. A failed call takes forever, and has no backend.
+pub(super) type Call = (Duration, Option<String>);
 
 /// The result at one fleet size.
 #[derive(Debug, Serialize)]
@@ -67,21 +71,25 @@ pub(super) struct Rig {
     /// The control plane and the xDS clients.
     fleet: Fleet,
     clients: Vec<Source>,
+    shared_process: Option<u32>,
     backends: Vec<(Pod, Process)>,
     written: BTreeMap<String, String>,
-    seed: u64,
+    /// The seed of the arrivals.
+    pub seed: u64,
 }
 
 impl Rig {
+    /// `policy` is the `loadBalancer` field, and `size` the number of backends that are listed at first.
     pub(super) async fn start(
         strategy: Strategy,
-        speeds: Speeds,
-        installed: &Installed,
+        policy: Value,
+        (speeds, size): (Speeds, usize),
         folder: &Path,
         seed: u64,
     ) -> anyhow::Result<Self> {
+        let installed = &strategy.install().await?;
         let (topology, folder) = (topology()?, folder.join(format!("{strategy:?}-{speeds:?}")));
-        let (scenario, mut addresses) = (Arc::new(scenario(strategy, &topology)?), Addresses::new(seed));
+        let (scenario, mut addresses) = (Arc::new(scenario(strategy, &policy, &topology)?), Addresses::new(seed));
         let layout = Layout::new(&scenario, &topology, &mut addresses)?;
         let (portolan, paths) = (Portolan::new(None)?, RunPaths(folder));
         // The backends need options that scenarios do not have, so they are started here.
@@ -98,22 +106,41 @@ impl Rig {
             let work = WORK * speeds.slowness(index);
             let (name, address, work) = (backend.name.clone(), backend.address, work.as_millis());
             let line = format!("backend --name={name} --listen={address} --latency-ms={work} --workers={WORKERS}");
+            let line = if strategy == Strategy::PythonWeighted { line + " --orca" } else { line };
             let (process, _) = launch(&portolan, &paths, &line).start_until(|line| line == LISTENING, PATIENCE).await?;
             let zone = backend.locality.zone.clone().context("the backend has no zone")?;
             backends.push((Pod { name, address, zone, readiness: Readiness::Ready }, process));
         }
-        let (clients, written) = Default::default();
-        let mut rig =
-            Self { strategy, speeds, scenario, site, portolan, paths, fleet, clients, backends, written, seed };
-        rig.publish(SIZES[0])?;
+        let (clients, shared_process, written) = Default::default();
+        let mut rig = Self {
+            strategy,
+            speeds,
+            scenario,
+            site,
+            portolan,
+            paths,
+            fleet,
+            clients,
+            shared_process,
+            backends,
+            written,
+            seed,
+        };
+        rig.publish(0..size)?;
         if strategy != Strategy::PerConnection {
             let Self { scenario, portolan, paths, .. } = &rig;
             for started in
                 (Callers { scenario, layout: &layout, installed, network: None, portolan, paths }).start().await?
             {
                 let envoy = started.envoy.map(Launch::start).transpose()?;
+                match started.client.source {
+                    Source::Piped(piped) if strategy.shares_a_process() => {
+                        rig.shared_process = started.process.as_ref().and_then(Process::id);
+                        rig.clients.extend((0..CLIENTS).map(|channel| Source::Piped(piped.on_channel(channel))));
+                    }
+                    source => rig.clients.push(source),
+                }
                 envoy.into_iter().chain(started.process).for_each(|process| rig.fleet.adopt(process));
-                rig.clients.push(started.client.source);
             }
             connected(&rig.clients).await?;
         }
@@ -122,7 +149,7 @@ impl Rig {
 
     /// Shrinks the fleet to `size`, and measures calls that arrive at random for `duration`.
     pub(super) async fn measure(&mut self, size: usize, duration: Duration) -> anyhow::Result<Point> {
-        self.publish(size)?;
+        self.publish(0..size)?;
         let mut direct = Vec::new();
         if self.strategy == Strategy::PerConnection {
             let chosen = median_assignment(size, self.speeds, &mut StdRng::seed_from_u64(self.seed));
@@ -130,39 +157,68 @@ impl Rig {
             (self.clients, direct) = try_join_all(chosen.into_iter().map(connect)).await?.into_iter().unzip();
             connected(&self.clients).await?;
         }
-        // Every strategy gets the same arrivals.
-        let mut random = StdRng::seed_from_u64(self.seed);
-        let (began, mut at, mut calls) = (Instant::now(), Duration::ZERO, JoinSet::new());
-        while at < SETTLING + duration {
-            at += Duration::from_secs_f64(exponential(&mut random) / DEMAND);
-            let client = self.clients[random.random_range(0..CLIENTS)].clone();
-            sleep_until(began + at).await;
-            calls.spawn(async move {
-                let backend = client.call(TIMEOUT).await.0.ok().map(|reply| reply.backend);
-                let latency = if backend.is_some() { (began + at).elapsed() } else { Duration::MAX };
-                (at >= SETTLING).then_some((latency, backend))
-            });
-        }
-        let (mut latencies, served): (Vec<_>, Vec<_>) = calls.join_all().await.into_iter().flatten().unzip();
-        self.fleet.check()?;
-        direct.iter_mut().chain(self.backends.iter_mut().map(|(_, process)| process)).try_for_each(Process::check)?;
-        let of = |(pod, _): &(Pod, _)| served.iter().flatten().filter(|name| **name == pod.name).count();
+        let calls = self.calls(duration).await;
+        self.check()?;
+        direct.iter_mut().try_for_each(Process::check)?;
+        let served = || calls.iter().filter_map(|(_, backend)| backend.as_ref());
+        let of = |(pod, _): &(Pod, _)| served().filter(|name| **name == pod.name).count();
         let busiest = self.backends.iter().map(of).max().unwrap_or_default();
-        let p99 = percentile(&mut latencies, 99).filter(|p99| *p99 < Duration::MAX);
         Ok(Point {
             backends: size,
-            p99_ms: p99.map_or(f64::INFINITY, |p99| p99.as_secs_f64() * 1000.0),
-            max_over_mean: (busiest * size) as f64 / served.iter().flatten().count().max(1) as f64,
-            calls: served.len(),
+            p99_ms: p99_ms(&calls),
+            max_over_mean: (busiest * size) as f64 / served().count().max(1) as f64,
+            calls: calls.len(),
         })
+    }
+
+    /// Makes calls that arrive at random, and returns those of the `duration` after [`SETTLING`].
+    pub(super) fn calls(&self, duration: Duration) -> impl Future<Output = Vec<Call>> + use<> {
+        // Every strategy gets the same arrivals.
+        let (mut random, clients) = (StdRng::seed_from_u64(self.seed), self.clients.clone());
+        async move {
+            let (began, mut at, mut calls) = (Instant::now(), Duration::ZERO, JoinSet::new());
+            while at < SETTLING + duration {
+                at += Duration::from_secs_f64(exponential(&mut random) / DEMAND);
+                let client = clients[random.random_range(0..CLIENTS)].clone();
+                sleep_until(began + at).await;
+                calls.spawn(async move {
+                    let backend = client.call(TIMEOUT).await.0.ok().map(|reply| reply.backend);
+                    let latency = if backend.is_some() { (began + at).elapsed() } else { Duration::MAX };
+                    (at >= SETTLING).then_some((latency, backend))
+                });
+            }
+            calls.join_all().await.into_iter().flatten().collect()
+        }
+    }
+
+    /// Fails if a process has exited.
+    pub(super) fn check(&mut self) -> anyhow::Result<()> {
+        self.fleet.check()?;
+        Ok(self.backends.iter_mut().try_for_each(|(_, process)| process.check())?)
+    }
+
+    pub(super) async fn set(&mut self, backends: Range<usize>, behavior: Behavior) -> anyhow::Result<()> {
+        for (_, process) in &mut self.backends[backends] {
+            process.send(&serde_json::to_string(&behavior)?).await?;
+        }
+        Ok(())
+    }
+
+    /// The user and system time of the process that the clients share.
+    pub(super) fn client_cpu(&self) -> anyhow::Result<Duration> {
+        let path = format!("/proc/{}/stat", self.shared_process.context("the clients share no process")?);
+        let stat = std::fs::read_to_string(&path).with_context(|| format!("cannot read {path}"))?;
+        let after_name = stat.rsplit(')').next().unwrap_or_default();
+        let ticks = after_name.split_whitespace().skip(11).take(2).map(str::parse::<u32>).sum::<Result<u32, _>>()?;
+        Ok(Duration::from_millis(10) * ticks)
     }
 
     pub(super) async fn stop(mut self) {
         self.fleet.end().await;
     }
 
-    fn publish(&mut self, size: usize) -> anyhow::Result<()> {
-        let pods: Vec<Pod> = self.backends[..size].iter().map(|(pod, _)| pod.clone()).collect();
+    pub(super) fn publish(&mut self, backends: Range<usize>) -> anyhow::Result<()> {
+        let pods: Vec<Pod> = self.backends[backends].iter().map(|(pod, _)| pod.clone()).collect();
         let files = manifests::of_service(&self.scenario.services[0].id, PORT, &pods);
         Ok(manifests::write(&self.paths.manifests(&self.site.control_planes[0].cluster), files, &mut self.written)?)
     }
@@ -175,6 +231,12 @@ impl Rig {
         let input = process.take_input().context("the client has no standard input")?;
         Ok((Source::Piped(Piped::new(input, lines)), process))
     }
+}
+
+/// Infinite if more than 1% of the calls failed.
+pub(super) fn p99_ms(calls: &[Call]) -> f64 {
+    let p99 = percentile(&mut Vec::from_iter(calls.iter().map(|(latency, _)| *latency)), 99);
+    p99.filter(|p99| *p99 < Duration::MAX).map_or(f64::INFINITY, |p99| p99.as_secs_f64() * 1000.0)
 }
 
 fn launch(portolan: &Portolan, paths: &RunPaths, line: &str) -> Launch {
@@ -216,18 +278,19 @@ fn topology() -> anyhow::Result<Topology> {
 }
 
 /// Describes the processes and the policy. Its schedule and expectation are not used.
-fn scenario(strategy: Strategy, topology: &Topology) -> anyhow::Result<Experiment> {
+fn scenario(strategy: Strategy, policy: &Value, topology: &Topology) -> anyhow::Result<Experiment> {
+    let processes = if strategy.shares_a_process() { 1 } else { CLIENTS };
     let document = json!({
         "apiVersion": API_VERSION, "kind": "Scenario", "metadata": {"name": "balancers"},
         "spec": {
-            "services": [{"name": "checkout.shop", "port": PORT, "backendsPerZone": SIZES[0]}],
+            "services": [{"name": "checkout.shop", "port": PORT, "backendsPerZone": strategy.sizes()[0]}],
             // A start time gives Rust clients processes of their own too.
             "clients": [{
-                "service": "checkout.shop", "kinds": [strategy.kind()], "perZone": CLIENTS, "startAt": "1ms",
+                "service": "checkout.shop", "kinds": [strategy.kind()], "perZone": processes, "startAt": "1ms",
                 "rate": DEMAND / CLIENTS as f64, "timeout": format!("{}s", TIMEOUT.as_secs()),
             }],
             "policies": [{
-                "targetRefs": [{"group": "", "kind": "Service", "name": "checkout"}], "loadBalancer": strategy.policy(),
+                "targetRefs": [{"group": "", "kind": "Service", "name": "checkout"}], "loadBalancer": policy,
             }],
             "duration": "1m",
             "expect": [{"name": "calls", "failed": {"max": 0}}],

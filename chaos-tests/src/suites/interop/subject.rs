@@ -3,6 +3,7 @@
 use portolan_topology::names::{NameError, ServiceId};
 
 use super::security::Security;
+use crate::clients::install::packaged;
 use crate::clients::program::Language;
 pub(super) use crate::clients::program::TRUST_STORE_PASSWORD;
 use crate::clients::recipe::{self, Recipe};
@@ -176,6 +177,11 @@ impl Subject {
     /// The service that a client calls, or that a server provides.
     pub(super) fn service(&self) -> Result<ServiceId, NameError> {
         ServiceId::new(self.slug(), NAMESPACE)
+    }
+
+    /// The security modes that it supports in this run. A package adds those that its library lacks.
+    pub(super) fn supported_security(&self) -> &'static [Security] {
+        if packaged(self.recipe).is_some() { &Security::ALL } else { self.security }
     }
 
     /// The strongest security mode that it supports.

@@ -11,6 +11,8 @@ const MAX_REQUESTS: usize = 4;
 const ERRORS: u64 = 10;
 /// Keeps Envoy from ejecting the backend in trials of other features.
 const NO_EJECTION: &str = "  outlierDetection: {consecutiveErrors: 1000000}\n";
+/// The default of stock clients. A package's picker would avoid the faulty backend before the feature under test could act.
+const STOCK: &str = "  loadBalancer: {leastRequest: {choiceCount: 2}}\n";
 /// Enough calls to rule out chance.
 const MANY: u64 = 40;
 /// An Envoy with a static cluster ejects the backend after this many timeouts.
@@ -53,7 +55,7 @@ fn retry() -> Trial {
     let retry = "{attempts: 4, on: [UNAVAILABLE], backoff: {base: 2ms, max: 10ms}, budgetPercent: 100}";
     Trial {
         check: "a policy's retries hide a failing backend",
-        policy: format!("  timeout: 10s\n  retry: {retry}\n{NO_EJECTION}"),
+        policy: format!("  timeout: 10s\n  retry: {retry}\n{STOCK}{NO_EJECTION}"),
         fault: Fault::FailsByTurns,
         unless: &[],
         // Without retries, every hit would fail. With them, a few still may: gRPC can pick the same backend each time,
@@ -65,7 +67,7 @@ fn retry() -> Trial {
 fn timeout() -> Trial {
     Trial {
         check: "a policy's timeout ends calls to a slow backend",
-        policy: format!("  timeout: 500ms\n{NO_EJECTION}"),
+        policy: format!("  timeout: 500ms\n{STOCK}{NO_EJECTION}"),
         fault: Fault::Slow,
         unless: &[],
         holds: |it| {
@@ -94,7 +96,7 @@ fn two_choices() -> Trial {
 fn limit() -> Trial {
     Trial {
         check: "a policy's maxRequests limits concurrent calls",
-        policy: format!("  timeout: 11s\n  connection: {{maxRequests: {MAX_REQUESTS}}}\n{NO_EJECTION}"),
+        policy: format!("  timeout: 11s\n  connection: {{maxRequests: {MAX_REQUESTS}}}\n{STOCK}{NO_EJECTION}"),
         fault: Fault::Slow,
         unless: &[Lack::ServedCluster, Lack::Limits],
         // Check the current count, not the peak: gRPC lets calls that start together exceed the limit.
@@ -106,7 +108,7 @@ fn ejection() -> Trial {
     let detection = format!("{{consecutiveErrors: {ERRORS}, interval: 1s, baseEjectionTime: 30s}}");
     Trial {
         check: "a policy's outlier detection ejects a failing backend",
-        policy: format!("  timeout: 12s\n  outlierDetection: {detection}\n"),
+        policy: format!("  timeout: 12s\n  outlierDetection: {detection}\n{STOCK}"),
         fault: Fault::Fails,
         unless: &[Lack::ServedCluster, Lack::Limits],
         holds: |it| it.hit.min(it.since.failures()) >= ERRORS && it.now.failures() == 0 && it.now.answers() >= MANY,

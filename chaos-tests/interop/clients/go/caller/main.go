@@ -2,6 +2,7 @@
 //
 // The first line says which client this is. Each later line counts what ended since the one before, by backend or by error.
 // With a rate of 0 it makes one call for each line of its input instead, and prints each result with that line as its id.
+// Each name after an @ in an id has a channel of its own.
 package main
 
 import (
@@ -12,6 +13,7 @@ import (
 	"fmt"
 	"log"
 	"os"
+	"strings"
 	"sync"
 	"time"
 
@@ -62,10 +64,24 @@ func (t *tally) take() counts {
 	return taken
 }
 
-func callOnRequest(conn *grpc.ClientConn, limit time.Duration, say func(any) error) {
+func dial(target string) *grpc.ClientConn {
+	conn, err := grpc.NewClient(target, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	if err != nil {
+		log.Fatal(err)
+	}
+	return conn
+}
+
+func callOnRequest(first *grpc.ClientConn, limit time.Duration, say func(any) error) {
 	var printing sync.Mutex
+	conns := map[string]*grpc.ClientConn{"": first}
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
 		result := map[string]string{"id": lines.Text()}
+		_, channel, _ := strings.Cut(result["id"], "@")
+		if conns[channel] == nil {
+			conns[channel] = dial(first.Target())
+		}
+		conn := conns[channel]
 		go func() {
 			ctx, cancel := context.WithTimeout(context.Background(), limit)
 			defer cancel()
@@ -88,10 +104,7 @@ func main() {
 	timeout := flag.Float64("timeout", 0, "of a call, in seconds")
 	flag.Parse()
 
-	conn, err := grpc.NewClient(*target, grpc.WithTransportCredentials(insecure.NewCredentials()))
-	if err != nil {
-		log.Fatal(err)
-	}
+	conn := dial(*target)
 	say := json.NewEncoder(os.Stdout).Encode
 	say(map[string]string{"client": "grpc-go", "version": grpc.Version})
 

@@ -86,7 +86,8 @@ impl Play<'_> {
                 let connection = self.federation.connection(node.clone(), security)?;
                 probes.push((node, player.probe(self.federation, connection).await?));
             }
-            let expected = |index: usize, players: &[Player]| players[index].subject.security.contains(&security);
+            let expected =
+                |index: usize, players: &[Player]| players[index].subject.supported_security().contains(&security);
             // Wait for the modes that are expected to work, and observe the others for at least `WATCHED`.
             let kinds: Vec<_> = self.players.iter().map(|player| player.subject.kind).collect();
             let began = Instant::now();
@@ -119,8 +120,9 @@ impl Play<'_> {
             let after = works.contains(&best);
             let verb = if after { "works" } else { "does not work" };
             player.found("works when started after its control plane", after, format!("{best} {verb}"));
-            let held = works == player.subject.security;
-            let detail = format!("works: {}; documented: {}{errors}", names(&works), names(player.subject.security));
+            let held = works == player.subject.supported_security();
+            let detail =
+                format!("works: {}; documented: {}{errors}", names(&works), names(player.subject.supported_security()));
             player.found("security is as documented", held, detail);
         }
         self.print_new_checks();

@@ -29,6 +29,7 @@ import java.util.concurrent.atomic.AtomicLong;
  *
  * <p>The first line says which client this is. Each later line counts what ended since the one before, by backend or by error.
  * With a rate of 0 it makes one call for each line of its input instead, and prints each result with that line as its id.
+ * Each name after an {@code @} in an id has a channel of its own.
  */
 public final class Caller implements FutureCallback<StringValue> {
   private static final long PRINT_EVERY_MS = 100;
@@ -75,16 +76,23 @@ public final class Caller implements FutureCallback<StringValue> {
         MoreExecutors.directExecutor());
   }
 
+  private static ManagedChannel dial(String target) {
+    return Grpc.newChannelBuilder(target, InsecureChannelCredentials.create()).build();
+  }
+
   public static void main(String[] args) {
     Map<String, String> options = Lines.options(args);
     double rate = Double.parseDouble(options.get("rate"));
     long timeoutMs = Math.round(Double.parseDouble(options.get("timeout")) * 1000);
     Lines.introduce("grpc-java");
 
-    ManagedChannel channel =
-        Grpc.newChannelBuilder(options.get("target"), InsecureChannelCredentials.create()).build();
+    ManagedChannel channel = dial(options.get("target"));
     if (rate == 0) {
-      new BufferedReader(new InputStreamReader(System.in)).lines().forEach(id -> call(channel, timeoutMs, new Report(id)));
+      Map<String, ManagedChannel> channels = new TreeMap<>(Map.of("", channel));
+      new BufferedReader(new InputStreamReader(System.in)).lines().forEach(id -> {
+        String name = id.contains("@") ? id.substring(id.indexOf('@')) : "";
+        call(channels.computeIfAbsent(name, unused -> dial(options.get("target"))), timeoutMs, new Report(id));
+      });
       System.exit(0);
     }
     Caller caller = new Caller();
