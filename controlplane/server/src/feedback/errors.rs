@@ -2,6 +2,7 @@
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
+use portolan_core::catalog::served::PortRef;
 use portolan_topology::names::ServiceId;
 use portolan_xds::lrs::feed::Outcomes;
 use portolan_xds::resources::name::ResourceName;
@@ -66,10 +67,13 @@ impl Errors {
         self.0.iter().filter(move |(name, _)| is_wanted(&name.service)).map(|(name, history)| (name, history.seen()))
     }
 
-    /// The services to which a recent call has succeeded.
-    pub(crate) fn working(&self) -> HashSet<ServiceId> {
+    /// Tells whether a recent call to a name has succeeded. Reports have port numbers, so a name without one stands for any port.
+    pub(crate) fn working(&self) -> impl Fn(&ResourceName) -> bool + use<> {
+        let key = |name: &ResourceName, port| (name.service.clone(), name.scope, port);
+        let number = |name: &ResourceName| if let PortRef::Number(port) = name.port { Some(port) } else { None };
         let works = self.0.iter().filter(|(_, history)| history.recent.iter().any(|calls| calls.succeeded > 0.0));
-        works.map(|(name, _)| name.service.clone()).collect()
+        let works: HashSet<_> = works.flat_map(|(name, _)| [key(name, number(name)), key(name, None)]).collect();
+        move |name| works.contains(&key(name, number(name)))
     }
 
     /// Ends the current second, and returns the rises.

@@ -142,7 +142,10 @@ impl Port {
     /// Discards what `mechanism` has learned.
     pub(super) fn reset(&mut self, key: &PortKey, mechanism: Mechanism, now: Duration) {
         match mechanism {
-            Mechanism::PathHealth => self.state.estimator.forget_paths(),
+            Mechanism::PathHealth => {
+                self.state.estimator.forget_paths();
+                self.activity.iter_mut().for_each(|activity| activity.refusal.watch(now));
+            }
             Mechanism::CapacityEstimate => self.state.estimator.forget_capacities(),
             _ => {}
         }
@@ -179,7 +182,7 @@ impl Port {
         if let Some(activity) = &mut self.activity {
             activity.remote_loads_at.1 = false;
             if !in_use(&before).eq(in_use(&self.served)) {
-                activity.refusal.moved(now);
+                activity.refusal.watch(now);
             }
         }
         self.next_step = now;

@@ -12,7 +12,7 @@ use portolan_topology::names::Locality;
 const REPORT_DELAY: Duration = Duration::from_secs(2);
 /// How often each destination is probed while none answers.
 const RETRY: Duration = Duration::from_secs(10);
-/// For this long after an outage or a move, a pause in the calls starts probes. The estimator knows of no calls there yet.
+/// For this long after an outage, a move or a reset, a pause in the calls starts probes. The estimator knows of no calls there yet.
 const WATCH: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
@@ -22,7 +22,7 @@ pub(super) struct Refusal {
     last_success: Option<Duration>,
     /// Whether every destination has failed a probe since then.
     pub(super) is_total: bool,
-    /// When that last held, or the plan last moved calls to other destinations.
+    /// When that last held, or [`Refusal::watch`] was last called.
     last_doubt: Option<Duration>,
     /// When calls succeeded even so. Unless a later probe is answered, something blocks the control plane alone.
     contradicted: Option<Duration>,
@@ -36,7 +36,8 @@ impl Refusal {
         }
     }
 
-    pub(super) fn moved(&mut self, now: Duration) {
+    /// The estimator will not notice if the calls stop: they have moved, or it has forgotten them.
+    pub(super) fn watch(&mut self, now: Duration) {
         self.last_doubt = Some(now);
     }
 

@@ -120,7 +120,7 @@ impl Outages {
 /// A client that has reconnected needs no answer while the endpoints that it has work.
 fn unserved(cache: &ResourceCache, errors: &Mutex<Errors>) -> Vec<Unserved> {
     let (mut all, working) = (cache.unserved(), LazyCell::new(|| errors.lock().working()));
-    all.retain(|it| it.cause != Cause::Unanswered || !working.contains(&it.name.service));
+    all.retain(|it| it.cause != Cause::Unanswered || !working(&it.name));
     all
 }
 

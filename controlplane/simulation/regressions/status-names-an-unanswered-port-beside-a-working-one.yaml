@@ -1,4 +1,4 @@
-# Outages: a replica that is cut off cannot answer for a new port, and does not say so while calls to another port succeed.
+# A replica that is cut off cannot answer for a new port, while calls to another port succeed.
 seed: 100257
 clusters:
   - {"region":0,"replicas":1,"voter":true,"network":0}

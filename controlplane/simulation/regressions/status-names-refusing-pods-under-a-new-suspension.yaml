@@ -1,4 +1,4 @@
-# Outages: pods refuse connections just as path health is suspended, and `status` does not name the local service.
+# Pods refuse connections just as a suspension discards what path health knows of their calls.
 seed: 100398
 clusters:
   - {"region":0,"replicas":1,"voter":true,"network":0}
