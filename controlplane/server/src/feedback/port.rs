@@ -207,7 +207,13 @@ impl Port {
         for (destination, samples) in batch.samples {
             if endpoints(&self.served, &destination).is_some() {
                 if samples.iter().any(|sample| sample.succeeded > 0) {
-                    activity.refusal.call_succeeded(now);
+                    // Only a new probe tells whether the pods have recovered, or a firewall keeps out the control plane.
+                    let was_refused = || self.probes.get(&destination).is_some_and(|it| it.refused);
+                    if !activity.refusal.has_reached(&destination) && was_refused() {
+                        self.probes.retain(|locality, _| *locality != destination);
+                        self.all_probed = false;
+                    }
+                    activity.refusal.call_succeeded(&destination, now);
                 }
                 activity.add_calls(&destination, samples.iter().map(|sample| sample.issued as f64).sum());
                 samples.into_iter().for_each(|sample| self.state.estimator.record(source, &destination, sample));
@@ -414,7 +420,7 @@ impl Port {
         let has_responded =
             answer == Some(ProbeAnswer::Responded) || self.probes.get(locality).is_some_and(|it| it.has_responded);
         let before = self.probes.insert(locality.clone(), Newest { probe, refused, has_responded });
-        self.activity.iter_mut().for_each(|activity| activity.refusal.probed(probe, refused));
+        self.activity.iter_mut().for_each(|activity| activity.refusal.probed(locality, probe, refused));
         self.next_step = started;
         if answered && self.state.answering.insert(locality.cluster.clone()) {
             Probed::FirstAnswer

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use portolan_topology::estimate::Probe;
-use portolan_topology::names::Locality;
+use portolan_topology::names::{ClusterName, Locality};
 
 /// A success in a report may be this much older than the report.
 const REPORT_DELAY: Duration = Duration::from_secs(2);
@@ -20,7 +20,9 @@ pub(super) struct Refusal {
     /// The start of the first failed probe since the last sign of a working endpoint.
     since: Option<Duration>,
     last_success: Option<Duration>,
-    /// Whether every destination has failed a probe since then.
+    /// The clusters in which a call has ever succeeded.
+    reached: Vec<ClusterName>,
+    /// Whether every destination has failed a probe since the first one did.
     pub(super) is_total: bool,
     /// When that last held, or [`Refusal::watch`] was last called.
     last_doubt: Option<Duration>,
@@ -29,7 +31,14 @@ pub(super) struct Refusal {
 }
 
 impl Refusal {
-    pub(super) fn call_succeeded(&mut self, now: Duration) {
+    pub(super) fn has_reached(&self, to: &Locality) -> bool {
+        self.reached.contains(&to.cluster)
+    }
+
+    pub(super) fn call_succeeded(&mut self, to: &Locality, now: Duration) {
+        if !self.has_reached(to) {
+            self.reached.push(to.cluster.clone());
+        }
         self.last_success = Some(now);
         if self.since.take_if(|since| now > *since + REPORT_DELAY).is_some() {
             self.contradicted = std::mem::take(&mut self.is_total).then_some(now);
@@ -42,15 +51,15 @@ impl Refusal {
     }
 
     /// Whether `probe` shows that clients cannot connect either. A firewall may keep out the control plane alone. So without an
-    /// earlier answer, only `refused` connections count, and only until a call has succeeded.
-    fn has_failed(&self, probe: Probe, refused: bool) -> bool {
-        !probe.answered && (probe.answered_before || (refused && self.last_success.is_none()))
+    /// earlier answer, only `refused` connections count, and only until a call has succeeded in that cluster.
+    fn has_failed(&self, to: &Locality, probe: Probe, refused: bool) -> bool {
+        !probe.answered && (probe.answered_before || (refused && !self.has_reached(to)))
     }
 
-    pub(super) fn probed(&mut self, probe: Probe, refused: bool) {
+    pub(super) fn probed(&mut self, to: &Locality, probe: Probe, refused: bool) {
         if probe.answered && self.since.is_none_or(|since| probe.started >= since) {
-            *self = Self { last_success: self.last_success, last_doubt: self.last_doubt, ..Self::default() };
-        } else if self.has_failed(probe, refused) && self.contradicted.is_none() {
+            (self.since, self.is_total, self.contradicted) = (None, false, None);
+        } else if self.has_failed(to, probe, refused) && self.contradicted.is_none() {
             self.since.get_or_insert(probe.started);
         }
     }
@@ -71,8 +80,8 @@ impl Refusal {
         }
         let since = self.since.filter(|_| is_quiet)?;
         let destinations = Vec::from_iter(destinations);
-        let has_failed = |(_, probe, refused): &(_, Option<Probe>, bool)| {
-            probe.is_some_and(|probe| probe.started >= since && self.has_failed(probe, *refused))
+        let has_failed = |(to, probe, refused): &(&Locality, Option<Probe>, bool)| {
+            probe.is_some_and(|probe| probe.started >= since && self.has_failed(to, probe, *refused))
         };
         self.is_total = !destinations.is_empty() && destinations.iter().all(has_failed);
         self.last_doubt = self.is_total.then_some(now).or(self.last_doubt);
@@ -99,7 +108,7 @@ mod tests {
             let failed = Probe::new(Duration::from_secs(10), false, true);
             let earlier = Probe::new(Duration::ZERO, answered_before, answered_before);
             let mut refusal = Refusal::default();
-            refusal.probed(failed, false);
+            refusal.probed(&place("a"), failed, false);
             Self { refusal, probes: [(place("a"), failed), (place("b"), earlier)], second: 10 }
         }
 
@@ -110,12 +119,12 @@ mod tests {
                 self.second += 1;
                 let now = Duration::from_secs(self.second);
                 if calls_succeed {
-                    self.refusal.call_succeeded(now);
+                    self.refusal.call_succeeded(&place("a"), now);
                 }
                 let next = self.refusal.step(self.probes.iter().map(|(to, probe)| (to, Some(*probe), false)), now);
                 for (to, probe) in self.probes.iter_mut().filter(|(to, _)| Some(to) == next.as_ref()) {
                     *probe = Probe::new(now, b_answers && *to == place("b"), probe.answered_before);
-                    self.refusal.probed(*probe, false);
+                    self.refusal.probed(to, *probe, false);
                     sent += 1;
                 }
             }
@@ -143,7 +152,7 @@ mod tests {
         let mut port = Port::new(true);
         assert!(port.run(5, false, false).1);
         assert!(!port.run(1, false, true).1);
-        port.refusal.probed(Probe::new(Duration::from_secs(16), false, true), false);
+        port.refusal.probed(&place("a"), Probe::new(Duration::from_secs(16), false, true), false);
         assert_eq!(port.run(60, false, false), (1, false));
     }
 
