@@ -1,5 +1,7 @@
 //! `portolan-chaos test`: writes a scenario for the loss of each zone, cluster and region of a topology, and runs them.
 
+mod ports;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -48,11 +50,11 @@ fn load(arguments: &Arguments) -> Result<Vec<(Experiment, FullTopology)>, Refusa
     for file in &arguments.policies {
         objects.extend(model::parse(&file.display().to_string(), &read(file)?, Some(&topology))?);
     }
-    let has_port = |it: &TargetRef| matches!(it, TargetRef::Service { section_name: Some(_), .. });
-    for object in objects.iter().filter(|it| it.traffic().is_some_and(|it| it.spec.target_refs.iter().any(has_port))) {
-        say(&format!("not tested: what {} sets for a single port", object.key()));
+    let mut named = BTreeSet::from_iter(arguments.services.iter().cloned());
+    for ((service, port), stand_in) in ports::separate(&mut objects).map_err(anyhow::Error::from)? {
+        say(&format!("port {service}:{port} runs as the service {stand_in}"));
+        named.extend(named.contains(&service).then_some(stand_in));
     }
-    let named = BTreeSet::from_iter(arguments.services.iter().cloned());
     let services = if named.is_empty() { services(&objects) } else { named.into_iter().map(|it| vec![it]).collect() };
     if services.len() > MOST_SERVICES {
         let (count, fix) = (services.len(), "name them with --service, in several runs");
@@ -103,10 +105,14 @@ fn services(objects: &[PolicyObject]) -> Vec<Vec<ServiceId>> {
                 let is_listed = |names: &Vec<Value>| names.contains(&json!(service));
                 return spec["services"].as_array().is_some_and(is_listed).then(|| object.key());
             };
-            let covers = |(namespace, name): &(&str, Option<&str>)| {
-                *namespace == service.namespace() && name.is_none_or(|name| name == service.name())
+            let level = |target: &TargetRef| match target {
+                _ if policy.namespace != service.namespace() => None,
+                TargetRef::Namespace { .. } => Some(0),
+                TargetRef::Service { name, section_name } => {
+                    (name == service.name()).then_some(1 + u8::from(section_name.is_some()))
+                }
             };
-            spec["targetRefs"] = json!(policy.services().find(covers)?.1.is_some());
+            spec["targetRefs"] = json!(policy.spec.target_refs.iter().filter_map(level).max()?);
             Some(spec.to_string())
         };
         BTreeSet::from_iter(objects.iter().filter_map(applying))

@@ -21,7 +21,7 @@ use super::faults::Faults;
 use super::fleet::Fleet;
 use super::folder::{RunFolder, keep_logs};
 use super::gateways;
-use super::lag::Lag;
+use super::lag::{Lag, Usage};
 use super::layout::Layout;
 use super::network::{Network, Subnet};
 use super::policy::PolicyWriter;
@@ -320,6 +320,7 @@ impl Run {
         cues.sort_by_key(|(at, _)| *at);
         let done = CancellationToken::new();
         let lag = AbortOnDropHandle::new(tokio::spawn(Lag::measure(done.clone())));
+        let usage = Usage::now();
         let writes = self.scenario.probes_writes().then(|| self.policy.probe(zero, done.child_token()));
         terminal.begin(self.scenario.duration);
         let (mut removed, reported) = (Vec::new(), Mutex::default());
@@ -365,6 +366,7 @@ impl Run {
         }
         self.observed.readings = reported.into_inner();
         terminal.end();
+        usage.and_then(|start| Usage::now()?.saturation(start)).inspect(|warning| terminal.say(warning));
         self.observed.duration = zero.elapsed();
         if let Some(load) = self.load.as_ref().filter(|_| !self.options.keep) {
             load.stop().await;

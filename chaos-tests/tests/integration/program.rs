@@ -324,13 +324,17 @@ fn the_test_of_a_topology_names_the_service_that_does_not_survive_a_loss() {
     let other = "        - {name: other, controlPlane: {address: other.example.com}}\n";
     std::fs::write(folder.path().join("t.yaml"), TOPOLOGY.replace("here-a, here-b", "here-a") + other).unwrap();
     let policy = "{apiVersion: portolan.dev/v1alpha1, kind: TrafficPolicy, metadata: {name: held, namespace: shop}, \
-                  spec: {targetRefs: [{kind: Service, name: held}], stayWithin: Cluster}}";
+                  spec: {targetRefs: [{kind: Service, name: held}, {kind: Service, name: free, sectionName: grpc}], \
+                  stayWithin: Cluster}}\n---\n\
+                  {apiVersion: portolan.dev/v1alpha1, kind: TrafficPolicy, metadata: {name: admin, namespace: shop}, \
+                  spec: {targetRefs: [{kind: Service, name: held, sectionName: admin}], timeout: 1s}}";
     std::fs::write(folder.path().join("p.yaml"), policy).unwrap();
     let arguments = "test t.yaml --policy p.yaml --service held.shop --service free.shop".split(' ');
     let output = Command::new(PROGRAM).args(arguments).current_dir(&folder).output().unwrap();
     let printed = String::from_utf8_lossy(&output.stdout);
     assert!(!output.status.success(), "{printed}");
-    assert_eq!(["✗ held.shop", "✓ free.shop"].map(|line| printed.matches(line).count()), [2, 2], "{printed}");
+    let lines = ["✗ held.shop", "✗ held--admin.shop", "✓ free.shop", "✗ free--grpc.shop"];
+    assert_eq!(lines.map(|line| printed.matches(line).count()), [2; 4], "{printed}");
     assert!(folder.path().join("report/cluster-other/report.html").exists());
 }
 
