@@ -83,6 +83,7 @@ spec:
             (list "PORTOLAN_POD_NAMESPACE" "valueFrom" "{'fieldRef': {'fieldPath': 'metadata.namespace'}}")
             (list "PORTOLAN_NODE_NAME" "valueFrom" "{'fieldRef': {'fieldPath': 'spec.nodeName'}}")
             (list "GRPC_EXPERIMENTAL_XDS_BOOTSTRAP_CALL_CREDS" "value" "'true'")
+            (list "GRPC_XDS_ENDPOINT_HASH_KEY_BACKWARD_COMPAT" "value" "'false'")
             (list "GRPC_XDS_BOOTSTRAP_CONFIG" "value" "variables.bootstrap") }}
           + variables.containers.filter(c, !c.spec.?env.orValue([]).exists(e, e.name == '{{ first . }}'))
           .map(c, JSONPatch{op: 'add', path: string(c.path) + '/env/-', value: {'name': dyn('{{ first . }}'), '{{ index . 1 }}': dyn({{ last . }})}})

@@ -114,6 +114,7 @@ impl Injection {
             ("PORTOLAN_POD_NAMESPACE", "valueFrom", field("metadata.namespace")),
             ("PORTOLAN_NODE_NAME", "valueFrom", field("spec.nodeName")),
             ("GRPC_EXPERIMENTAL_XDS_BOOTSTRAP_CALL_CREDS", "value", json!("true")),
+            ("GRPC_XDS_ENDPOINT_HASH_KEY_BACKWARD_COMPAT", "value", json!("false")),
         ] {
             if !has(container, "env", "name", name) {
                 put(container, "env", json!({"name": name, key: value}));

@@ -27,7 +27,10 @@ fn every_kind_of_workload_gets_a_bootstrap_that_a_client_accepts() {
         let object = injected(&manifest);
         let pod = object.pointer(at).unwrap();
         assert_eq!(pod["metadata"]["annotations"]["portolan.dev/ca"], "the CA\nof xds.test:7444\n", "{manifest}");
-        let bootstrap = pod["spec"]["containers"][0]["env"][4]["value"].as_str().unwrap();
+        let env = pod["spec"]["containers"][0]["env"].as_array().unwrap();
+        let value = |name: &str| env.iter().find(|it| it["name"] == name).unwrap()["value"].as_str().unwrap();
+        assert_eq!(value("GRPC_XDS_ENDPOINT_HASH_KEY_BACKWARD_COMPAT"), "false");
+        let bootstrap = value("GRPC_XDS_BOOTSTRAP_CONFIG");
         let bootstrap = Bootstrap::parse(bootstrap, Origin::Variable).unwrap();
         assert_eq!(bootstrap.node.id, "$(PORTOLAN_POD_NAME).$(PORTOLAN_POD_NAMESPACE)");
     }
