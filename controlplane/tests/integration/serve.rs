@@ -187,7 +187,7 @@ async fn invalid_queries_are_answered_with_a_fix() {
         ),
         ("/api/v1/explain/a.shop?from=e9", 404, "the topology has no zone `e9`"),
         ("/api/v1/explain/a.shop?from=w1&cluster=east-a", 400, "cluster `east-a` does not span the zone `w1`"),
-        ("/api/v1/explain/a.shop", 400, "the client's zone is required: add `from`, such as ?from=us-east-1a"),
+        ("/api/v1/explain/a.shop", 400, "the client's zone is required: add `from`, such as ?from=e1"),
         ("/api/v1/explain/a?from=e1", 400, "`a` is not a service: expected SERVICE.NAMESPACE, such as `checkout.shop`"),
         ("/api/v1/explain/cluster/east-b", 404, "unknown cluster `east-b`; did you mean `east-a`?"),
     ] {

@@ -104,7 +104,7 @@ REQUESTS += [("GET", path, "") for path in ["/livez", "/readyz", "/metrics"]]
 def commands(program: Path, path: list[str]) -> Iterator[dict[str, Any]]:
     """A command and its subcommands, as `--help` lists them."""
     text = subprocess.check_output([program.name, *path, "--help"], executable=program, env=ENV, text=True)
-    listed = re.search(r"^Commands:\n(.*?)\n\n", text, re.MULTILINE | re.DOTALL)
+    listed = re.findall(r"^Commands[^\n]*:\n(.*?\n)\n", text, re.MULTILINE | re.DOTALL)
     flags = {}
     for block in re.split(r"\n(?= {2,6}--?[a-zA-Z])", text)[1:]:
         block = " ".join(block.split())
@@ -116,7 +116,7 @@ def commands(program: Path, path: list[str]) -> Iterator[dict[str, Any]]:
     usage = re.search(r"^Usage: (.*)", text, re.MULTILINE)
     assert usage
     yield {"path": path, "usage": usage[1], "flags": flags}
-    for command in re.findall(r"^  ([\w-]+)", listed[1], re.MULTILINE) if listed else []:
+    for command in re.findall(r"^  ([\w-]+)", "".join(listed), re.MULTILINE):
         if command != "help":
             yield from commands(program, [*path, command])
 

@@ -9,6 +9,7 @@ mod drill;
 mod events;
 mod format;
 mod forward;
+mod help;
 mod inject;
 mod local;
 mod output;
@@ -28,7 +29,7 @@ mod what_if;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches as _, Parser, Subcommand};
 use clap_complete::Shell;
 use portolan_kube::kube::api::Causes;
 
@@ -139,7 +140,9 @@ impl Command {
 
 /// Runs the command line with `args`, the program's name first.
 pub fn main(args: impl IntoIterator<Item = impl Into<OsString> + Clone>) -> ExitCode {
-    let cli = match Cli::try_parse_from(args) {
+    let mut program = help::grouped(Cli::command());
+    let parsed = program.try_get_matches_from_mut(args);
+    let cli = match parsed.and_then(|it| Cli::from_arg_matches(&it).map_err(|error| error.format(&mut program))) {
         Ok(cli) => cli,
         Err(error) => {
             // clap also returns `--help` and `--version` as errors, and picks the stream and exit code for each.
@@ -182,6 +185,19 @@ mod tests {
     #[test]
     fn the_command_line_is_sound() {
         Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn the_help_lists_each_command_once_under_a_task() {
+        let mut program = help::grouped(Cli::command());
+        let text = program.render_help().to_string();
+        let groups = text.split("\n\n").filter(|it| it.starts_with("Commands to "));
+        let names = groups.flat_map(str::lines).filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
+        let mut listed = Vec::from_iter(names.filter(|name| !name.is_empty()));
+        let mut all = Vec::from_iter(program.get_subcommands().map(clap::Command::get_name));
+        listed.sort_unstable();
+        all.sort_unstable();
+        assert_eq!(listed, all, "{text}");
     }
 
     /// `UPDATE_DOCS=1 cargo test -p portolan-cli --lib cli_reference` rewrites the page.

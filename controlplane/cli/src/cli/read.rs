@@ -7,7 +7,8 @@ use clap::Args;
 use portolan_server::admin::model::{
     Clients, ClusterExplained, Endpoints, Explained, Extended, Loads, LoadsCoverage, PlanBasis, Status,
 };
-use portolan_topology::names::ClusterName;
+use portolan_topology::diagnostic::one_of;
+use portolan_topology::names::{ClusterName, ZoneName};
 use portolan_topology::policy::Scope;
 use portolan_xds::resources::target::Target;
 use serde::de::DeserializeOwned;
@@ -172,9 +173,8 @@ impl Explain {
             return Ok(());
         }
         if self.from.is_none() {
-            return Err(Failure::Usage(
-                "the client's zone is required: add --from ZONE, such as --from us-east-1a".into(),
-            ));
+            let zones = self.zones().map(|zones| format!("; {zones}")).unwrap_or_default();
+            return Err(Failure::Usage(format!("the client's zone is required: add --from ZONE{zones}")));
         }
         let parameters = Parameters::default().with("from", self.from.as_ref()).with("cluster", self.cluster.as_ref());
         self.read.show::<Extended<Explained, PlanBasis>>(
@@ -182,5 +182,14 @@ impl Explain {
             parameters,
             render::explain,
         )
+    }
+
+    /// Names the zones of the client's cluster, if the control plane answers.
+    fn zones(&self) -> Option<String> {
+        let status = self.read.at.get("/api/v1/status", Parameters::default()).ok()?;
+        let Status { cluster, clusters, .. } = serde_json::from_value::<Extended<Status>>(status).ok()?.base;
+        let name = self.cluster.as_deref().unwrap_or(cluster.as_str());
+        let cluster = clusters.iter().find(|it| it.name.as_str() == name && !it.zones.is_empty())?;
+        Some(format!("a client of {name} is in {}", one_of(cluster.zones.iter().map(ZoneName::as_str))))
     }
 }

@@ -92,7 +92,8 @@ pub(super) async fn explain(
     Parameters(from): Parameters<From>,
 ) -> Result<Json<Extended<Explained, PlanBasis>>, Refusal> {
     if from.from.is_none() {
-        return Err(Refusal::invalid("the client's zone is required: add `from`, such as ?from=us-east-1a"));
+        let zone = admin.topology.borrow().zone_references().into_iter().next().unwrap_or_default();
+        return Err(Refusal::invalid(format!("the client's zone is required: add `from`, such as ?from={zone}")));
     }
     let query = admin.query(&service, &from)?;
     let explained = admin.catalog.explain(&query).ok_or_else(|| admin.unknown_service(&service, &query))?;

@@ -93,7 +93,7 @@ fn wrong_usage_is_status_2_with_the_fix() {
     fails(at, &network, 2, "`10/8` is not a network: expected ADDRESS/BITS");
     fails(at, &with_files, 1, "a: expected a certificate in PEM");
     fails(at, &["serve"], 2, "--topology <FILE>");
-    fails(at, &["explain", "a.shop"], 2, "add --from ZONE");
+    fails(at, &["explain", "a.shop", "--address", "127.0.0.1:1"], 2, "add --from ZONE");
     for command in ["endpoints", "loads", "explain"] {
         fails(at, &[command, "shop/checkout"], 2, "`shop/checkout` is not a service: expected SERVICE.NAMESPACE");
     }
@@ -182,6 +182,7 @@ fn a_control_plane_as_a_process() {
     fails(at, &["loads", "checkout.shop", "--address", admin], 1, "unknown service `checkout.shop`");
     fails(at, &["explain", "checkout.shop", "--record", "r.json", "--address", admin], 1, "unknown service");
     assert!(!at.join("r.json").exists());
+    fails(at, &["explain", "checkout.shop", "--address", admin], 2, "add --from ZONE; a client of east-a is in `e1`");
     let status: serde_json::Value = serde_json::from_str(&ask(&["status", "-o", "json"])).unwrap();
     assert_eq!(status["cluster"], "east-a");
     assert!(

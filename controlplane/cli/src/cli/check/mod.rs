@@ -18,6 +18,7 @@ use jiff::SignedDuration;
 use kube::{Client, ResourceExt as _};
 use portolan_federation::tls::{CredentialFiles, Credentials};
 use portolan_kube::kube::api::Causes;
+use portolan_kube::kube::client::ClientError;
 use portolan_server::admin::model::{Extended, Status};
 use portolan_server::topology_file;
 use portolan_topology::names::ClusterName;
@@ -32,6 +33,7 @@ use super::{Failure, output};
 const DEFINITIONS: [&str; 2] = ["drains.portolan.dev", "trafficpolicies.portolan.dev"];
 /// The CRDs of the Multi-Cluster Services API.
 const MULTICLUSTER: [&str; 2] = ["serviceexports.multicluster.x-k8s.io", "serviceimports.multicluster.x-k8s.io"];
+const NOT_RUNNING: &str = "check that it is running; --address sets its admin address";
 
 /// Check an installation and its prerequisites
 #[derive(Debug, Args)]
@@ -98,7 +100,7 @@ impl Check {
             let seen = "skipped: only a file was given";
             report.findings.push(Finding::warning("API server", seen, "select a cluster with --context NAME"));
         } else {
-            report.ask(&self.at, topology.as_ref(), "check that it is running; --address sets its admin address").await;
+            report.ask(&self.at, topology.as_ref(), NOT_RUNNING).await;
         }
         if let Some(topology) = &topology {
             let own = self.cluster.as_ref();
@@ -114,6 +116,11 @@ impl Check {
     /// The Kubernetes checks run unless only a topology file or an address was given.
     fn is_kubernetes(&self) -> bool {
         self.at.in_cluster || (self.topology.is_none() && self.at.address.is_none())
+    }
+
+    /// Whether the default address answers, and no flag asks for Kubernetes.
+    async fn is_beside_a_control_plane(&self) -> bool {
+        !self.pre && !self.at.in_cluster && self.at.connect().await.is_ok()
     }
 
     fn read_topology(&self, report: &mut Report) -> Result<Option<Topology>, Failure> {
@@ -147,6 +154,11 @@ impl Check {
         };
         let client = match self.at.cluster.client().await {
             Ok(client) => client,
+            Err(ClientError::Nowhere { .. }) if self.is_beside_a_control_plane().await => {
+                let seen = format!("skipped: there is no usable kubeconfig, so this checks {}", self.at);
+                report.findings.push(Finding::advice("API server", seen, "select a cluster with --kubeconfig FILE"));
+                return report.ask(&self.at, topology, NOT_RUNNING).await;
+            }
             Err(error) => return report.findings.push(unreachable(Causes(&error).to_string())),
         };
         match cluster::version(&client).await {
