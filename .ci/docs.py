@@ -21,11 +21,16 @@ import time
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 FENCE = re.compile(r"^```sh(?P<info>[^\n]*)\n(?P<body>.*?)^```$", re.M | re.S)
 LIMIT_SECONDS = 420
+# The pages use installed programs, on a machine without Kubernetes.
+ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith("KUBERNETES_")} | {
+    "PATH": f"{ROOT / 'target/debug'}{os.pathsep}{os.environ['PATH']}",
+    "KUBECONFIG": str(ROOT / "target/no-kubeconfig"),
+}
 
 
 def start(body, output):
     return subprocess.Popen(
-        ["bash", "-euo", "pipefail", "-c", body], cwd=ROOT, stdin=subprocess.DEVNULL,
+        ["bash", "-euo", "pipefail", "-c", body], cwd=ROOT, env=ENVIRONMENT, stdin=subprocess.DEVNULL,
         stdout=output, stderr=subprocess.STDOUT, start_new_session=True,
     )
 

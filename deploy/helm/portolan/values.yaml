@@ -16,7 +16,8 @@ topology:
   # The topology's metadata.name. It is read from `content`; set it only for cert-manager with `existingConfigMap`.
   trustDomain: ""
 
-# The cluster's certificate and key, and the CA that signs every control plane and client in the federation.
+# The cluster's certificate and key, and the CA of every control plane and network gateway. Without clientCa, it also
+# signs the certificates of clients.
 tls:
   # An existing Secret with tls.crt, tls.key and ca.crt. The certificate needs the URI SAN
   # spiffe://TOPOLOGY-NAME/cluster/CLUSTER, and a DNS SAN for each name that clients use for the xDS Service.
@@ -173,7 +174,8 @@ xds:
     # address of external clients, which plaintext.from and networkPolicy.xdsFrom match on. Otherwise the source is a
     # node of this cluster. With NodePort and Local, only nodes that run a Portolan Pod accept connections.
     externalTrafficPolicy: ""
-  # An additional plaintext port for clients that cannot use TLS (grpc-js), and the CIDRs that may connect to it.
+  # An additional plaintext port for clients that cannot use TLS, such as grpc-js without its package, and the CIDRs that
+  # may connect to it.
   plaintext:
     enabled: false
     from: []
@@ -205,7 +207,8 @@ serviceAccount:
 
 rbac:
   create: true
-  # Let users who can edit a namespace write its TrafficPolicies, and users who can view it read them.
+  # Let users who can edit a namespace write its TrafficPolicies, and users who can view it read them. In a config
+  # cluster, they can then change that namespace's traffic in every region.
   aggregate: true
 
 podDisruptionBudget:
