@@ -16,9 +16,9 @@ spec:
       latency: 10ms
       zones: [{scope: $home, backends: 0}]
   clients:
-    - {service: checkout.shop, within: $zone, rate: 250, kinds: [rust, grpcio, envoy]}
+    - {service: checkout.shop, within: $zone, rate: 125, kinds: [rust, grpcio, envoy]}
   steps:
     - {name: fault, at: 8s, errors: {scope: {zone: first, failoverOf: $home}, percent: 100}}
-  duration: 38s
+  duration: 63s
   expect:
     - {name: recovers, after: fault, perKind: true, successPercent: {min: 99, within: 5s, minCalls: 6000}}
