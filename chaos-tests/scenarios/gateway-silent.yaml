@@ -19,13 +19,13 @@ spec:
       latency: 10ms
       zones: [{scope: $home, backends: 0}]
   clients:
-    - {service: checkout.shop, within: $zone, rate: 45, kinds: [rust, grpcio, grpc-go, grpc-java, grpc-js, envoy]}
+    - {service: checkout.shop, within: $zone, rate: 50, kinds: [rust, grpcio, grpc-go, grpc-java, grpc-js, envoy]}
   steps:
-    - {name: own, at: 12s, partition: {scope: $zone, what: [gateways]}}
-    - {name: other, at: 42s, partition: {scope: $far, what: [gateways]}}
-  duration: 71s
+    - {name: own, at: 22s, partition: {scope: $zone, what: [gateways]}}
+    - {name: other, at: 65s, partition: {scope: $far, what: [gateways]}}
+  duration: 91s
   expect:
-    - {name: before, until: 11s, failed: {max: 0}}
-    - {name: own, from: 17s, until: 41s, perKind: true, successPercent: {min: 100}}
-    - {name: other, from: 47s, perKind: true, successPercent: {min: 100}}
-    - {name: by-weight, from: 17s, until: 41s, clientsIn: $home, regionShares: topology, tolerancePoints: 5}
+    - {name: before, until: 21s, failed: {max: 0}}
+    - {name: own, from: 27s, until: 64s, perKind: true, successPercent: {min: 100}}
+    - {name: other, from: 70s, perKind: true, successPercent: {min: 100}}
+    - {name: by-weight, from: 27s, until: 64s, clientsIn: $home, regionShares: topology, tolerancePoints: 5}

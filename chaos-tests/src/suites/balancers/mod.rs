@@ -156,10 +156,9 @@ async fn measure(arguments: &Arguments, seed: u64, terminal: &Terminal) -> anyho
             rig.stop().await;
             anyhow::Ok(Series { strategy, speeds, points })
         };
-        // Two fleets of Envoys would saturate two cores.
-        for fleets in
-            Speeds::ALL.chunks(if strategy.kind() == Kind::Envoy { 1 } else { 2 }).filter(|_| !arguments.no_sizes)
-        {
+        // Two fleets of Envoys or Python clients would saturate two cores.
+        let at_once = if matches!(strategy.kind(), Kind::Envoy | Kind::Grpcio) { 1 } else { 2 };
+        for fleets in Speeds::ALL.chunks(at_once).filter(|_| !arguments.no_sizes) {
             // All start before any is measured, because starting takes most of the CPU.
             let rigs = try_join_all(fleets.iter().copied().zip([seed, seed.wrapping_add(1)]).map(&start)).await?;
             all.extend(try_join_all(rigs.into_iter().zip(fleets.iter().copied()).map(&sweep)).await?);
