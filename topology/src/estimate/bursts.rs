@@ -26,7 +26,7 @@ impl Bursts {
         // A lower share reduces only the first, and more new calls only the second.
         if self.peak.is_some_and(|peak| 3.0 * open < peak.0 && 3.0 * latency < peak.1 && latest.issued > 0.0) {
             Self { peak: None, ..self }
-        } else if open > BURST + 1.0 && latest.against(usual(), Signal::Latency).is_worse(BURST) {
+        } else if open > BURST + 1.0 && is_burst(latest, usual()) {
             let began = if self.peak.is_some() { self.began } else { [Some(now), self.began[0], self.began[1]] };
             Self { peak: self.peak.filter(|peak| peak.0 > open).or(Some((open, latency))), began }
         } else {
@@ -40,8 +40,19 @@ impl Bursts {
         oldest < P.window && newest < P.window / 2
     }
 
+    /// Whether one has begun `since` then.
+    pub(super) fn has_begun(&self, since: Duration) -> bool {
+        self.began[0].is_some_and(|at| at > since)
+    }
+
     /// Whether one has gone on without a break `since` then, as streams do.
     pub(super) fn has_lasted(&self, since: Duration) -> bool {
         self.peak.is_some() && self.began[0].is_some_and(|at| at <= since)
     }
+}
+
+/// In a busy service, most open calls are below the callers' minimums, and those add to the noise too.
+fn is_burst(latest: Counts, usual: Counts) -> bool {
+    let compared = latest.against(usual, Signal::Latency);
+    compared.is_worse(BURST) && compared.excess() * latest.issued > 5.0 * latest.held.sqrt()
 }

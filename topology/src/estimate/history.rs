@@ -221,6 +221,8 @@ impl History {
         });
         let before: Vec<Counts> = before.collect();
         let strongest = |signal: Signal| {
+            // The bursts are part of the evidence.
+            let needed = if recurs && signal == Signal::Latency { 2.0 * P.verdict } else { P.suspicion };
             let mut calls = Counts::default();
             let suffixes = self.window.iter().zip(&before).rev().zip(1..).filter_map(|((second, before), seconds)| {
                 calls += second.calls();
@@ -229,7 +231,7 @@ impl History {
                     Signal::Errors => symptom.shows_in(current) > if ongoing { -P.decision } else { 0.0 },
                     Signal::Latency => self.is_slow(&symptom, *before, ongoing || recurs),
                 };
-                (symptom.comparison.is_worse(P.suspicion) && holds()).then_some(symptom)
+                (symptom.comparison.is_worse(needed) && holds()).then_some(symptom)
             });
             suffixes.max_by(|a, b| a.comparison.strength.total_cmp(&b.comparison.strength))
         };

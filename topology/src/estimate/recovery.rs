@@ -146,9 +146,9 @@ impl Recovery<'_> {
     fn hypotheses(&self, avoided: &Avoided) -> (Signal, f64, f64) {
         let gap = match avoided.evidence {
             Evidence::Latency { seconds, .. } if avoided.is_slow() => {
-                let part = if avoided.is_unconfirmed() { 0.75 } else { 1.0 };
+                // The sample that led to the verdict was probably a high one.
                 let bad =
-                    (part * seconds).max(3.0 * self.usual_latency.min(self.elsewhere.duration()).min(seconds / 2.0));
+                    (0.75 * seconds).max(3.0 * self.usual_latency.min(self.elsewhere.duration()).min(seconds / 2.0));
                 return (Signal::Latency, bad / 3.0, bad);
             }
             Evidence::Errors { ratio, reference } if !avoided.overloaded => (ratio - reference) / (1.0 - reference),
@@ -160,14 +160,6 @@ impl Recovery<'_> {
     fn examine(&self, path: &Path, avoided: &Avoided) -> Option<Finding> {
         let ((signal, good, bad), run) = (self.hypotheses(avoided), path.run.calls);
         let strength = run.favors(signal, good, bad);
-        // Whatever ails it, it is the better choice.
-        if self.elsewhere_fails
-            && avoided.overloaded
-            && run.succeeded() > run.failed + P.hint
-            && self.elsewhere.against(run, Signal::Errors).is_worse(P.decision)
-        {
-            return Some(Finding::Healthy);
-        }
         let has_slowed = avoided.step.is_some_and(|(_, before)| run.against(before, Signal::Latency).is_worse(P.hint));
         let is_unproven = self.scope.is_unproven(self.to) && avoided.floor > 0.0;
         if (avoided.overloaded || has_slowed || is_unproven) && self.scope.falls_behind(self.to, path) {
@@ -202,7 +194,7 @@ impl Recovery<'_> {
         // Trying for more room costs nothing if the calls would fail anyway.
         let is_urgent = avoided.overloaded && self.elsewhere_fails;
         if is_urgent {
-            avoided.due = avoided.due.min(now + LASTING * (1 + path.strikes.min(1)));
+            avoided.due = avoided.due.min(now + 2 * REPORTED);
             path.avoided = Some(avoided.clone());
         }
         let dwell = if is_urgent { 2 * REPORTED } else { ramp / STEPS };
@@ -274,11 +266,6 @@ impl Recovery<'_> {
                 }
                 (avoided.step, avoided.due) = (None, now + path.backoff(&avoided, hold_down));
             }
-            // Old calls would take long to outweigh, as after trouble everywhere.
-            _ if path.has_reported(now) && self.is_outdated(path, &avoided) => {
-                path.restart(now);
-                return false;
-            }
             _ => return false,
         }
         path.avoided = Some(avoided);
@@ -294,13 +281,6 @@ impl Recovery<'_> {
         let least = (seconds - reference - ended) * self.rate * avoided.share_before;
         let least = if avoided.is_unconfirmed() || seconds > 2.0 { least } else { 0.0 };
         avoided.is_slow() && path.strikes <= 1 && path.callers.unheld(self.scope.now) >= least.max(1.0)
-    }
-
-    fn is_outdated(&self, path: &Path, avoided: &Avoided) -> bool {
-        let (signal, good, bad) = self.hypotheses(avoided);
-        avoided.cap().max(path.share) > 0.0
-            && self.scope.now >= path.run.since + P.window / 3
-            && path.run.calls.favors(signal, good, bad) >= P.suspicion
     }
 
     /// Whether it is unreachable and probes still fail.
@@ -327,8 +307,7 @@ impl Recovery<'_> {
         if avoided.floor > 0.0 {
             let cautious = (CAUTIOUS_STEP * self.scope.flow(self.to) / self.rate.max(0.1)).max(2.0 * added);
             let room = self.scope.room(self.to, 0.0).map_or(cautious, |room| room / self.rate.max(0.1));
-            let cautious = if self.elsewhere_fails { cautious.max(room) } else { cautious.min(room) };
-            let step = if avoided.overloaded { cautious } else { avoided.floor * (P.growth - 1.0) };
+            let step = if avoided.overloaded { cautious.min(room) } else { avoided.floor * (P.growth - 1.0) };
             return (avoided.floor + step.clamp(FIRST_SHARE.0, LARGEST_STEP)).min(1.0);
         }
         let (signal, good, bad) = self.hypotheses(avoided);

@@ -83,7 +83,7 @@ impl Scope<'_> {
     }
 
     /// The highest load per endpoint that any of the service's destinations has carried. It sizes steps, and limits nothing.
-    fn proven(&self) -> f64 {
+    pub(super) fn proven(&self) -> f64 {
         self.capacities.values().map(Capacity::proven).fold(0.0, f64::max)
     }
 

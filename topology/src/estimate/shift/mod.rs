@@ -50,7 +50,10 @@ pub(super) struct Shift {
     shares_before: FlatMap<Locality, f64>,
     /// The fraction of the source's calls that it moves to the receivers.
     moved: f64,
-    /// The steps since the last trial, and the sum of their strengths.
+    /// When the last trial began. Earlier calls had other receivers, or none.
+    #[serde(default)]
+    trial_began: Duration,
+    /// The steps since then, and the sum of their strengths.
     pub(super) steps: u32,
     evidence: f64,
     /// Whether the origins still failed more when half of their calls had left.
@@ -127,6 +130,7 @@ impl Shift {
                 .collect(),
             origins,
             moved: 0.0,
+            trial_began: field.scope.now,
             steps: 0,
             evidence: 0.0,
             confirmed: false,
@@ -191,13 +195,19 @@ impl Shift {
 
     /// Whether the receivers did better while the origins still had the symptom.
     pub(super) fn has_helped(&self) -> bool {
-        self.steps > 0 && (self.signal() == Signal::Errors || (self.open.are_slow && self.steps > 1))
+        self.steps > 0 && (self.signal() == Signal::Errors || (self.open.are_slow() && self.steps > 1))
     }
 
     /// Whether it is about slowness that comes and goes. Only a longer comparison can tell then.
-    pub(super) fn recurs(&self, paths: &PathMap, now: Duration) -> bool {
+    fn recurs(&self, paths: &PathMap, now: Duration) -> bool {
         let mut bursts = self.origins.keys().filter_map(|to| Some(paths.get(to)?.bursts));
         self.signal() == Signal::Latency && bursts.any(|it| it.recur(now) && !it.has_lasted(self.began))
+    }
+
+    /// Whether a burst has come again while the receivers clearly did better. Neither streams nor a shared stall do that.
+    pub(super) fn has_recurred(&self, paths: &PathMap, now: Duration) -> bool {
+        self.compared.is_some_and(|it| it.is_worse(P.decision))
+            && self.origins(paths).iter().any(|path| path.bursts.recur(now) && path.bursts.has_begun(self.trial_began))
     }
 
     /// Whether the symptom is more than a burst.
@@ -263,7 +273,8 @@ impl Shift {
             (size * if is_far { part.min(1.0) } else { 1.0 }).min(room.sum()).max(whole * P.after_tie.0)
         });
         (self.moved, self.steps, self.evidence) = (nearest.unwrap_or_default(), 0, 0.0);
-        self.open = self.open_calls(field);
+        self.trial_began = scope.now;
+        self.count_open_calls(Counts::default(), field);
         self.resample(field);
     }
 
@@ -281,7 +292,6 @@ impl Shift {
             let small = small[usize::from(scope.is_in_region(to))];
             sampled.share = whole * if first.contains(&to) { size.max(small) } else { small };
         }
-        self.open.restart();
         field.paths.values_mut().for_each(|path| path.restart(scope.now));
     }
 }

@@ -85,13 +85,7 @@ impl Shift {
         let wait = if here.mostly_fail() { LASTING } else { P.window };
         let samples = self.sampled.iter().filter(|(_, it)| !it.on_trial && it.tried.is_none_or(|at| now >= at + wait));
         let samples = samples.filter(|(to, _)| lead(to) >= P.decision);
-        // A path that is only less bad would take the calls of a farther receiver that may be well.
-        let most = self.symptom.comparison.reference + self.severity() / 3.0;
-        let is_worth = |to: &&Locality| {
-            let errors = field.paths[*to].history.last(8).at_worst().level(Signal::Errors);
-            self.is_tied() || errors < if signal == Signal::Errors { most } else { 0.5 }
-        };
-        let better = Vec::from_iter(origins.chain(samples.map(|(to, _)| to)).filter(is_worth).cloned());
+        let better = Vec::from_iter(origins.chain(samples.map(|(to, _)| to)).cloned());
         let on_trial = self.sampled.iter().filter(|(_, it)| it.on_trial);
         let decided =
             Vec::from_iter(on_trial.filter_map(|(to, _)| Some((to.clone(), self.may_return(to, here, field)?))));

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::{End, Field, LASTING, REMAINDER, Shift};
 use crate::estimate::counts::{Counts, Signal};
 use crate::estimate::parameters::P;
+use crate::estimate::path::Path;
 use crate::estimate::sides::{is_partial, is_paying, sides};
 use crate::names::Locality;
 
@@ -50,8 +51,12 @@ impl Shift {
         if is_cured {
             return Some(End::Cured);
         }
-        if self.signal() == Signal::Latency && !receivers.is_empty() && self.are_streams(measured, field) {
-            return Some(End::Streams);
+        let recurs = self.recurs(field.paths, now);
+        if self.signal() == Signal::Latency && !receivers.is_empty() {
+            self.count_open_calls(there, field);
+            if self.open.are_streams() && !recurs {
+                return Some(End::Streams);
+            }
         }
         let is_current = self.symptom.shows_in(latest) > 0.0;
         if self.signal() == Signal::Errors {
@@ -68,11 +73,7 @@ impl Shift {
         }
         let is_strained =
             |to: &Locality| field.scope.is_beyond_proof(to) && field.scope.falls_behind(to, &field.paths[to]);
-        // A path that fails most calls is the last resort, even if the origins fail more.
-        let has_hope = self.candidates(field).any(|to| !field.paths[to].run.calls.mostly_fail());
-        let is_lost = |to: &Locality| has_hope && field.paths[to].run.calls.mostly_fail();
-        let is_as_bad =
-            |to: &Locality| is_strained(to) || is_lost(to) || self.is_as_bad(to, here, &receivers, field.paths);
+        let is_as_bad = |to: &Locality| is_strained(to) || self.is_as_bad(to, here, &receivers, field.paths);
         // Nothing is known of a candidate without calls, except that the planner gives it none.
         let tried = self.candidates(field).filter(|to| receivers.contains(to) || (is_overdue && receivers.is_empty()));
         let as_bad = tried.filter(|to| is_overdue || is_as_bad(to));
@@ -89,8 +90,11 @@ impl Shift {
             return None;
         }
         // Few slow calls may be in progress at a small share.
-        let goes_on = is_current || (self.signal() == Signal::Latency && self.steps > 0);
-        if !goes_on || self.compare_capped(here, field) || receivers.is_empty() {
+        let goes_on = is_current || recurs || (self.signal() == Signal::Latency && self.steps > 0);
+        // A nearer path that may have healed would start the trial again.
+        let is_urgent =
+            here.mostly_fail() && here.at_best().against(there.at_worst(), Signal::Errors).is_worse(P.verdict);
+        if !goes_on || (!is_urgent && self.compare_capped(here, field)) || receivers.is_empty() {
             return None;
         }
         self.compare(here, there, &receivers, field)
@@ -104,6 +108,10 @@ impl Shift {
             return Some(End::Harmful);
         }
         let (kept, whole) = (self.kept(field.paths), self.whole());
+        // One step may catch no burst, so the earlier ones count too.
+        let is_pooled = self.recurs(field.paths, now) && self.steps > 0;
+        let all = |paths: &[&Path]| paths.iter().map(|path| path.history.since(self.trial_began)).sum();
+        let (here, there) = if is_pooled { (all(&origins), all(&others)) } else { (here, there) };
         let compared = here.at_best().against(there.at_worst(), signal);
         let needed = if self.evidence < 2.0 * P.verdict { P.hint } else { P.hint / 2.0 };
         // Errors that fall with the share may be a quota, which the receivers are about to reach.
@@ -115,8 +123,8 @@ impl Shift {
         let is_better = compared.is_worse(if is_spared && !has_shrunk { needed } else { P.verdict });
         let is_clear = match signal {
             // Streams that pile up on the receivers make them look less slow, but not fast.
-            Signal::Latency if (self.recurs(field.paths, now) || !self.overloaded.is_empty()) && !is_better => false,
-            Signal::Latency => is_spared && !(self.steps > 0 && kept < 0.55 && self.open.are_in_doubt()),
+            Signal::Latency if !is_better && (is_pooled || !self.overloaded.is_empty()) => false,
+            Signal::Latency => is_spared && (is_pooled || !(self.steps > 0 && kept < 0.55 && self.open.are_in_doubt())),
             Signal::Errors => is_better && (self.steps == 0 || self.evidence + compared.strength >= P.verdict),
         };
         // A receiver that begins to queue has no room for more.
@@ -126,7 +134,10 @@ impl Shift {
         if !is_clear || (self.steps > 0 && here.level(Signal::Errors) < 0.5 && receivers.iter().any(is_full)) {
             return None;
         }
-        let is_overload = signal == Signal::Errors && self.overloaded.iter().any(|to| field.scope.is_unproven(to));
+        // Once every call fails, the successes no longer show how many calls may stay.
+        let is_overload = signal == Signal::Errors
+            && !here.fails_altogether()
+            && self.overloaded.iter().any(|to| field.scope.is_unproven(to));
         // A long queue fails calls until it has drained.
         if !is_overload && !self.overloaded.is_empty() && self.has_helped() && now < origins[0].run.since + LASTING {
             return None;
@@ -139,8 +150,7 @@ impl Shift {
             let excess: f64 = self.origins.keys().map(|to| field.paths[to].share * field.scope.excess(to).0).sum();
             step = excess.max(whole * kept / 4.0).min(whole * kept * (1.0 - REMAINDER));
         }
-        let is_crowded = !self.sampled.is_empty() || self.origins.keys().any(|to| field.paths[to].displaced() > 0.0);
-        if here.level(Signal::Errors) < 0.5 || (is_overload && is_crowded) {
+        if here.level(Signal::Errors) < 0.5 {
             step = step.min(self.room(receivers, field));
         }
         (self.steps, self.evidence) = (self.steps + 1, self.evidence + compared.strength.max(0.0));

@@ -1,82 +1,110 @@
 //! Tells slow calls from streams, anew in each shift.
 //!
-//! Streams stay where they were opened, so the other side always looks faster. But only slow calls leave with the share. A few
-//! open calls show that only once all calls have left, which `recovery` checks.
+//! Streams stay where they were opened, so the other side always looks faster. But their number is steady, while that of slow
+//! calls follows the share and varies between reports. Each explanation predicts the next report, and the better one wins.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::{Field, LASTING, Shift};
+use crate::estimate::STEP;
 use crate::estimate::counts::{Counts, Signal};
-use crate::estimate::history::PERSISTENT;
+use crate::estimate::parameters::{P, REPORTED};
 
-/// With fewer open calls, chance hides how their mean follows the share.
+/// The variance of the calls in progress on any path: a stream or a call comes or goes every few reports.
+const LEAST_NOISE: f64 = 0.4;
+/// With fewer open calls, chance hides how they follow the share. `recovery` checks those once all calls have left.
 const FEW: f64 = 10.0;
+/// After this long, slow calls must have become the better explanation.
+const DECIDED_WITHIN: Duration = Duration::from_secs(14);
 
-/// The calls that slowness keeps in progress on the origins.
+/// A number of open calls, as estimated by a Kalman filter.
 #[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize)]
+struct Level {
+    mean: f64,
+    variance: f64,
+}
+
+impl Level {
+    /// Takes a measurement of this `part` of it, with a variance of `noise`. Returns the measurement's log-likelihood.
+    fn observe(&mut self, open: f64, part: f64, noise: f64) -> f64 {
+        let (error, spread) = (open - part * self.mean, part.powi(2) * self.variance + noise);
+        let (gain, drift) = (part * self.variance / spread, noise / 20.0);
+        *self = Self { mean: self.mean + gain * error, variance: (1.0 - gain * part) * self.variance + drift };
+        -(error.powi(2) / spread + spread.ln()) / 2.0
+    }
+}
+
+/// The origins' calls in progress.
+#[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(super) struct OpenCalls {
-    /// When the last trial began, and the most that there have been since.
+    /// When they were first and last counted.
     began: Duration,
-    peak: f64,
-    /// The fewest calls of any kind in progress since then.
-    fewest: f64,
-    /// At the present shares: their sum over steps, and the number of steps.
-    seen: (f64, f64),
-    /// Whether they have fallen with the share.
-    pub(super) are_slow: bool,
+    counted: Duration,
+    /// The origins' whole share, and the calls that are usually open at that share.
+    whole: f64,
+    usual: f64,
+    /// The number of the others if they are streams, and at the whole share if they are slow calls.
+    streams: Level,
+    slow: Level,
+    /// The strength with which they are slow calls.
+    strength: f64,
 }
 
 impl OpenCalls {
-    /// The shares have changed.
-    pub(super) fn restart(&mut self) {
-        (self.peak, self.seen) = (self.peak.max(self.seen.0 / self.seen.1.max(1.0)), (0.0, 0.0));
+    pub(super) fn are_slow(&self) -> bool {
+        self.strength > 0.0
     }
 
     /// Whether they are so many that they should have fallen by now, and have not.
     pub(super) fn are_in_doubt(&self) -> bool {
-        self.peak >= FEW && !self.are_slow
+        self.streams.mean >= FEW && !self.are_slow()
+    }
+
+    /// The longer a shift goes on, the more it must have shown.
+    pub(super) fn are_streams(&self) -> bool {
+        let spent = self.counted.saturating_sub(self.began).div_duration_f64(DECIDED_WITHIN);
+        self.strength <= (P.verdict * (spent - 1.0)).min(P.hint)
+    }
+
+    fn observe(&mut self, open: f64, kept: f64, noise: f64) {
+        let has_risen = open > self.streams.mean + 2.0 * (self.streams.variance + noise).sqrt();
+        let slow = self.slow.observe(open, kept, noise + kept * self.slow.mean.max(0.0));
+        let mut strength = slow - self.streams.observe(open, 1.0, noise);
+        // More streams may have opened.
+        if has_risen {
+            (self.streams, strength) = (Level { mean: open, variance: noise }, strength.min(0.0));
+        }
+        // Another event may distort any one report.
+        self.strength = (self.strength + strength.clamp(-P.decision, P.verdict / 2.0)).min(P.decision);
     }
 }
 
 impl Shift {
-    /// The origins' calls in progress, and the part of them that is not usual.
-    fn count_open_calls(&self, field: &Field<'_>) -> (f64, f64) {
-        let origins = self.origins(field.paths);
-        let all: f64 = origins.iter().map(|it| it.callers.unheld(field.scope.now)).sum();
-        let share: f64 = origins.iter().map(|it| it.share).sum();
-        (all, all - self.symptom.comparison.reference * field.rate * share)
-    }
-
-    /// The open calls before a trial.
-    pub(super) fn open_calls(&self, field: &Field<'_>) -> OpenCalls {
-        let recent: Counts = self.origins(field.paths).iter().map(|path| path.history.last(PERSISTENT)).sum();
-        let added = recent.of(Signal::Latency).0 - self.symptom.comparison.reference * recent.issued;
-        let peak = self.count_open_calls(field).1.max(added / PERSISTENT as f64);
-        OpenCalls { began: field.scope.now, peak, fewest: f64::MAX, ..OpenCalls::default() }
-    }
-
-    /// Whether the open calls are streams, after the time `measured` at the present shares.
-    pub(super) fn are_streams(&mut self, measured: Duration, field: &Field<'_>) -> bool {
-        if self.recurs(field.paths, field.scope.now) {
-            self.open.are_slow = true;
-            return false;
+    /// Counts the origins' open calls, once per report. `there` are the receivers' calls, which include no old streams.
+    pub(super) fn count_open_calls(&mut self, there: Counts, field: &Field<'_>) {
+        let (now, whole, origins) = (field.scope.now, self.whole(), self.origins(field.paths));
+        let kept = origins.iter().map(|it| it.share).sum::<f64>() / whole;
+        if self.signal() != Signal::Latency || now + STEP < self.open.counted + REPORTED || !kept.is_normal() {
+            return;
         }
-        let (kept, OpenCalls { began, peak, fewest, seen, .. }) = (self.kept(field.paths), self.open);
-        let (all, added) = self.count_open_calls(field);
-        (self.open.fewest, self.open.seen) = (fewest.min(all), (seen.0 + added, seen.1 + 1.0));
-        let open = self.open.seen.0 / self.open.seen.1;
-        let arrived = peak.min(self.whole() * field.rate * measured.as_secs_f64() / 2.0).max(0.0);
-        let (fall, expected) = (peak - open, (1.0 - kept) * arrived);
-        // If the others are gone too, streams or a shared fault have ended.
-        self.open.are_slow = fall >= expected / 2.0 && open >= (kept * peak - 1.0) / 3.0;
-        // A queue may still have been growing during the trial.
-        let is_clear = self.steps > 0 && fall < expected / 2.0 && expected - fall.max(0.0) >= 2.5 * arrived.sqrt();
-        // A few slow calls vary so much that some report has fewer than their mean.
-        let mean = kept * (peak + self.symptom.comparison.reference * field.rate * self.whole());
-        let stay = (!self.open.are_slow && measured >= LASTING) || (peak < FEW && self.open.fewest >= mean.max(2.0));
-        let is_queue = fall < 0.0 && self.origins.keys().any(|to| field.scope.falls_behind(to, &field.paths[to]));
-        !is_queue && (is_clear || (stay && field.scope.now >= began + 2 * LASTING))
+        let before: Counts = origins.iter().map(|it| it.usual(Counts::default())).sum();
+        let latest: Counts = origins.iter().map(|it| it.callers.latest(now)).sum();
+        // Calls of the usual latency leave with the share in either case.
+        let latency = before.duration().min(3.0 * before.level(Signal::Latency)).min((there.open + 1.0) / there.issued);
+        let fast = latency * field.rate * whole;
+        let (open, noise) = (latest.open + (1.0 - kept) * fast, LEAST_NOISE + kept * fast);
+        if self.open.whole == whole && now <= self.open.counted + LASTING {
+            self.open.observe(open - self.open.usual, kept, noise);
+            self.open.counted = now;
+            return;
+        }
+        let usual = latest.held + self.symptom.comparison.reference * field.rate * whole;
+        let streams = Level { mean: open - usual, variance: noise };
+        let slow = Level { mean: streams.mean / kept, variance: noise + streams.mean.max(0.0) };
+        let strength = self.open.strength.max(0.0);
+        self.open = OpenCalls { began: now, counted: now, whole, usual, streams, slow, strength };
     }
 }

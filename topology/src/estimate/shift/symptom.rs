@@ -44,10 +44,9 @@ impl Shift {
             .keys()
             .filter(|_| has_tied)
             .filter_map(|to| field.paths[to].change(self.began, field.scope.now));
-        // A queue that grows or drains changes the errors too.
-        let is_new = |calls: Counts| {
-            !self.queued || calls.fails_altogether() || (self.overloaded.is_empty() && calls.mostly_fail())
-        };
+        // A queue that grows or drains changes the errors too. That is no reason to abandon a trial.
+        let is_outage = |calls: Counts| calls.fails_altogether() || (self.overloaded.is_empty() && calls.mostly_fail());
+        let is_new = |calls: Counts| !self.queued || (self.is_tied() && is_outage(calls));
         let Some(mut symptom) = changes.into_iter().find(|it| is_new(it.calls)) else { return };
         // New errors come on top of the shared ones.
         let has_risen = symptom.comparison.excess() > 0.0;
@@ -82,7 +81,8 @@ impl Shift {
         });
         let recent: Counts = origins.iter().map(|path| path.history.last(2)).sum();
         if let Some(failing) = failing {
-            self.symptom = failing;
+            // That the receivers were faster says nothing about errors.
+            (self.symptom, self.evidence) = (failing, 0.0);
         }
         let signal = self.signal();
         // At a lower share, streams look like slower calls.

@@ -159,7 +159,10 @@ impl Paths {
         let relapses = self.relapse.take().filter(|it| it.queued == queued).map_or(0, |it| it.count);
         // Trouble may end by itself, or with the demand. An overload lasts until calls leave, and returns with them.
         let has_helped = shift.has_helped() || (shift.steps > 0 && shift.origins.keys().any(|to| scope.is_learned(to)));
-        let has_lasted = relapses + u32::from(has_helped) + u32::from(!shift.overloaded.is_empty()) >= 2;
+        // In a service's first seconds, any load is more than it has carried.
+        let is_loaded =
+            shift.overloaded.iter().any(|to| shift.steps > 0 || scope.proven() > 0.0 || scope.is_learned(to));
+        let has_lasted = relapses + u32::from(has_helped) + u32::from(is_loaded) >= 2;
         // A trial that has long been in place explains no cure.
         let is_moved = shift.origins.keys().any(|to| {
             let Path { share, run, .. } = &*self.paths[to];
@@ -172,7 +175,7 @@ impl Paths {
         let is_confirmed = if shift.signal() == Signal::Errors {
             is_lasting && !shift.is_partial
         } else {
-            shift.recurs(&self.paths, now)
+            shift.has_recurred(&self.paths, now)
         };
         let ties = shift.sampled.iter().map(|(to, sampled)| (to, &sampled.since));
         for (to, since) in shift.origins.iter().chain(ties) {
@@ -236,7 +239,7 @@ impl Paths {
                 let usual = Counts::at(Signal::Latency, scope.service.without_streams(), 1.0);
                 let evidence = calls.against(usual, Signal::Latency).evidence();
                 let mut avoided = Avoided::new(evidence, now, path.share, scope.generation(to));
-                avoided.hold(path.share - displaced * scope.excess(to).1.clamp(0.25, 0.5));
+                avoided.hold(path.share - displaced * scope.excess(to).1.clamp(0.25, 0.8));
                 path.avoid(avoided, scope.hold_down(), now);
                 relieved = true;
                 self.shift.take_if(|shift| shift.origins.contains_key(to));

@@ -3,10 +3,10 @@
 use portolan_topology::estimate::ClientKind;
 use portolan_topology::feedback::Mode;
 
-use super::each_seed;
 use super::faults::{SLOW, failed_over};
 use super::run::Run;
 use super::world::{DT, Fault, Method, World};
+use super::{each_seed, each_seed_and};
 use crate::expect;
 
 fn lagging(mut world: World) -> Run {
@@ -83,6 +83,23 @@ fn the_zone_stalls_in_bursts() {
             run.world.zones[0].fault.delay = if run.world.random.unit() < 0.2 { 0.22 } else { 0.02 };
         });
         println!("bursts: left after {} s", left_after(&run, 12.0, 1));
+        expect!(run, run.fraction(42.0..97.0, |calls| calls.by_zone[0]), <= 0.1);
+        Ok(())
+    });
+}
+
+/// As grpcio reports 10% loss on three connections: 3 open calls at the median, 14 in one report of ten, and about once a minute
+/// a stall of one connection that outlasts the deadline.
+#[test]
+fn the_zone_stalls_and_some_calls_time_out() {
+    each_seed_and(&[3, 8, 9], |seed| {
+        let (mut run, mut hangs_until) = (lagging(World::standard(100.0, seed)), 0.0);
+        run.run(12.0).run_with(85.0, |run| {
+            let (now, random) = (run.time(), &mut run.world.random);
+            hangs_until = if random.unit() < DT / 50.0 { now + 0.75 } else { hangs_until };
+            let (delay, hung) = (0.035 * (-random.unit().ln()).powf(1.5), f64::from(now < hangs_until) / 3.0);
+            run.world.zones[0].fault = Fault { delay, hung, ..Fault::default() };
+        });
         expect!(run, run.fraction(42.0..97.0, |calls| calls.by_zone[0]), <= 0.1);
         Ok(())
     });

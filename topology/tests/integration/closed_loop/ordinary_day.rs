@@ -152,54 +152,72 @@ fn a_day_with_the_default() {
     survey(Run::for_outages);
 }
 
-/// Ten minutes of drifting demand, with one disturbance about every two minutes.
-fn survey(configure: fn(Run) -> Run) {
-    let days = for_seeds(|seed| {
-        let mut random = Random(!seed);
-        let (world, rate) = random_service(&mut random, seed);
-        let usual: Vec<f64> = world.callers.iter().map(|caller| caller.rate).collect();
-        let (job, tenant) = (usual.len() - 2, usual.len() - 1);
-        let (mut run, mut until, mut demand) = (configure(Run::new(world)), 0.0, 0.0_f64);
-        run.run_with(600.0, |run| {
-            let (now, world) = (run.time(), &mut run.world);
-            demand = (0.99 * demand + random.between(-0.05, 0.05)).clamp(-0.5, 0.4);
-            (0..job).for_each(|at| world.callers[at].rate = usual[at] * demand.exp());
-            if now < until {
-                return;
+#[test]
+fn disturbances_in_a_row_keep_no_calls_away() {
+    for (seed, what) in [
+        (90041, "two shared faults in a service's first seconds"),
+        (90100, "streams among many open calls"),
+        (90123, "a few streams, and then a quota"),
+        (90161, "a shared stall that ends before the next region is tried"),
+        (90845, "a shared stall beside streams"),
+        (90925, "streams, shared errors, and more streams"),
+        (111344, "shared errors during a shift for streams"),
+    ] {
+        let (.., [_, long]) = day(seed, |run| run);
+        assert!(long.is_none(), "{what}{}", long.unwrap());
+    }
+}
+
+/// Ten minutes of drifting demand, with one disturbance about every two minutes. Returns the fractions of the calls that left
+/// the zone and the region, whether the service is busy, and the story if there was a false verdict or a long shift.
+fn day(seed: u64, configure: fn(Run) -> Run) -> ([f64; 2], bool, [Option<String>; 2]) {
+    let mut random = Random(!seed);
+    let (world, rate) = random_service(&mut random, seed);
+    let usual: Vec<f64> = world.callers.iter().map(|caller| caller.rate).collect();
+    let (job, tenant) = (usual.len() - 2, usual.len() - 1);
+    let (mut run, mut until, mut demand) = (configure(Run::new(world)), 0.0, 0.0_f64);
+    run.run_with(600.0, |run| {
+        let (now, world) = (run.time(), &mut run.world);
+        demand = (0.99 * demand + random.between(-0.05, 0.05)).clamp(-0.5, 0.4);
+        (0..job).for_each(|at| world.callers[at].rate = usual[at] * demand.exp());
+        if now < until {
+            return;
+        }
+        (world.everywhere, world.callers[job].rate, world.callers[tenant].rate) = (Default::default(), 0.0, 0.0);
+        if random.unit() > DT / 120.0 {
+            return;
+        }
+        until = now + random.magnitude(0.5, 5.0);
+        match random.below(5) {
+            0 => world.everywhere.errors = random.between(0.1, 1.0),
+            1 => world.everywhere.delay = random.magnitude(0.05, 2.0),
+            2 => world.open_streams(0, 0, 1 + random.below(50) as u64, now + random.magnitude(2.0, 300.0)),
+            3 => {
+                let (errors, delay) = (random.between(0.0, 0.9), random.magnitude(0.001, 0.5));
+                world.callers[job].methods = vec![Method { errors, delay, ..Method::READ }];
+                (world.callers[job].rate, until) = (rate * random.between(0.1, 1.0), now + random.magnitude(1.0, 30.0));
             }
-            (world.everywhere, world.callers[job].rate, world.callers[tenant].rate) = (Default::default(), 0.0, 0.0);
-            if random.unit() > DT / 120.0 {
-                return;
+            _ => {
+                let tenant = &mut world.callers[tenant];
+                tenant.rate = rate * random.between(0.2, 1.0);
+                tenant.quota = tenant.rate / f64::from(world.zones[0].pods) / random.magnitude(1.2, 5.0);
+                until = now + random.magnitude(5.0, 60.0);
             }
-            until = now + random.magnitude(0.5, 5.0);
-            match random.below(5) {
-                0 => world.everywhere.errors = random.between(0.1, 1.0),
-                1 => world.everywhere.delay = random.magnitude(0.05, 2.0),
-                2 => world.open_streams(0, 0, 1 + random.below(50) as u64, now + random.magnitude(2.0, 300.0)),
-                3 => {
-                    let (errors, delay) = (random.between(0.0, 0.9), random.magnitude(0.001, 0.5));
-                    world.callers[job].methods = vec![Method { errors, delay, ..Method::READ }];
-                    (world.callers[job].rate, until) =
-                        (rate * random.between(0.1, 1.0), now + random.magnitude(1.0, 30.0));
-                }
-                _ => {
-                    let tenant = &mut world.callers[tenant];
-                    tenant.rate = rate * random.between(0.2, 1.0);
-                    tenant.quota = tenant.rate / f64::from(world.zones[0].pods) / random.magnitude(1.2, 5.0);
-                    until = now + random.magnitude(5.0, 60.0);
-                }
-            }
-        });
-        let mut calls = Calls::default();
-        run.log.iter().for_each(|moment| calls.add(&moment.calls[0]));
-        let left = |zones: usize| calls.by_zone[zones..].iter().sum::<u64>() as f64 / calls.started as f64;
-        let is_false =
-            run.transitions.iter().any(|(_, it)| it.state == PathState::Degraded) || !run.feedback.estimates.is_empty();
-        let away = Vec::from_iter(run.log.iter().map(|moment| if moment.least_at_home <= 0.9 { DT } else { 0.0 }));
-        let minutes = away.windows((60.0 / DT) as usize).step_by(4);
-        let is_long = rate >= 25.0 && minutes.into_iter().any(|minute| minute.iter().sum::<f64>() >= 30.0);
-        ([left(1), left(2)], rate >= 25.0, [is_false, is_long].map(|is| is.then(|| run.story())))
+        }
     });
+    let mut calls = Calls::default();
+    run.log.iter().for_each(|moment| calls.add(&moment.calls[0]));
+    let left = |zones: usize| calls.by_zone[zones..].iter().sum::<u64>() as f64 / calls.started as f64;
+    let is_false =
+        run.transitions.iter().any(|(_, it)| it.state == PathState::Degraded) || !run.feedback.estimates.is_empty();
+    let away = Vec::from_iter(run.log.iter().map(|moment| if moment.least_at_home <= 0.9 { DT } else { 0.0 }));
+    let minutes = away.windows((60.0 / DT) as usize).step_by(4);
+    let is_long = rate >= 25.0 && minutes.into_iter().any(|minute| minute.iter().sum::<f64>() >= 30.0);
+    ([left(1), left(2)], rate >= 25.0, [is_false, is_long].map(|is| is.then(|| run.story())))
+}
+
+fn survey(configure: fn(Run) -> Run) {
+    let days = for_seeds(|seed| day(seed, configure));
     let [zone, region] = [0, 1].map(|at| Vec::from_iter(days.iter().map(|(_, (left, ..))| left[at])));
     let [verdicts, long] =
         [0, 1].map(|at| Vec::from_iter(days.iter().filter_map(|(seed, day)| Some((*seed, day.2[at].as_deref()?)))));

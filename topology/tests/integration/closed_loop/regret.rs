@@ -118,12 +118,15 @@ fn story(seed: u64) -> String {
 fn no_earlier_finding_prolongs_an_outage() {
     for (seed, after) in [
         (768, "a stream that ends on an unreachable path"),
+        (982, "a tie before hung calls reached their deadline"),
+        (1486, "an overload in which every call fails"),
         (1521, "a receiver that is well only with few calls"),
         (1585, "an overload of a zone that then fails"),
         (1700, "a tie at few errors"),
         (1798, "a failover in which one caller always failed"),
         (2338, "an outage that was all that another region had seen"),
         (2853, "a tie at many errors"),
+        (5853, "a failover to many small paths"),
         (40256, "an overload of all receivers"),
         (40485, "slowness of the only zone that works"),
         (40971, "a shift that harmed a caller"),
