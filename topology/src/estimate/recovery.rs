@@ -146,9 +146,9 @@ impl Recovery<'_> {
     fn hypotheses(&self, avoided: &Avoided) -> (Signal, f64, f64) {
         let gap = match avoided.evidence {
             Evidence::Latency { seconds, .. } if avoided.is_slow() => {
-                // The sample that led to the verdict was probably a high one.
+                let part = if avoided.is_unconfirmed() { 0.75 } else { 1.0 };
                 let bad =
-                    (0.75 * seconds).max(3.0 * self.usual_latency.min(self.elsewhere.duration()).min(seconds / 2.0));
+                    (part * seconds).max(3.0 * self.usual_latency.min(self.elsewhere.duration()).min(seconds / 2.0));
                 return (Signal::Latency, bad / 3.0, bad);
             }
             Evidence::Errors { ratio, reference } if !avoided.overloaded => (ratio - reference) / (1.0 - reference),

@@ -1,5 +1,7 @@
 //! Changes the roles in a shift: caps a receiver that is as bad as the origins, and frees a capped path that does better.
 
+use std::time::Duration;
+
 use super::{Field, LASTING, REMAINDER, Sampled, Shift};
 use crate::estimate::counts::{Comparison, Counts, Signal};
 use crate::estimate::parameters::{P, REPORTED};
@@ -63,6 +65,13 @@ impl Shift {
         calls.favors(signal, reference, bad)
     }
 
+    /// Whether a sampled path seems to do better than the origins, although its calls are too few to tell.
+    pub(in crate::estimate) fn has_lead(&self, paths: &PathMap, now: Duration) -> bool {
+        let origins = Vec::from_iter(self.origins.keys().filter_map(|to| Some(&**paths.get(to)?)));
+        let mut sampled = self.sampled.keys().filter_map(|to| paths.get(to));
+        sampled.any(|path| lead(&origins, path, self.signal(), now) >= P.hint / 2.0)
+    }
+
     /// Caps a receiver that is as bad as the origins.
     pub(super) fn add(&mut self, to: &Locality, waits: bool, field: &Field<'_>) {
         let since = field.paths[to].suspect.map_or(field.scope.now, |suspect| suspect.since);
@@ -84,7 +93,9 @@ impl Shift {
         let origins = self.origins.keys().filter(|to| field.paths[*to].cap().is_none() && lead(to) >= 2.0 * P.decision);
         let wait = if here.mostly_fail() { LASTING } else { P.window };
         let samples = self.sampled.iter().filter(|(_, it)| !it.on_trial && it.tried.is_none_or(|at| now >= at + wait));
-        let samples = samples.filter(|(to, _)| lead(to) >= P.decision);
+        // Reports catch few of a sample's slow calls, and another trial in the region costs little.
+        let is_cheap = |to: &Locality| signal == Signal::Latency && field.scope.is_in_region(to);
+        let samples = samples.filter(|(to, _)| lead(to) >= if is_cheap(to) { P.verdict / 2.0 } else { P.decision });
         let better = Vec::from_iter(origins.chain(samples.map(|(to, _)| to)).cloned());
         let on_trial = self.sampled.iter().filter(|(_, it)| it.on_trial);
         let decided =

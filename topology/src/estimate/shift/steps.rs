@@ -54,7 +54,7 @@ impl Shift {
         let recurs = self.recurs(field.paths, now);
         if self.signal() == Signal::Latency && !receivers.is_empty() {
             self.count_open_calls(there, field);
-            if self.open.are_streams() && !recurs {
+            if self.open.are_streams(self.steps > 0) && !recurs {
                 return Some(End::Streams);
             }
         }

@@ -63,10 +63,11 @@ impl OpenCalls {
         self.streams.mean >= FEW && !self.are_slow()
     }
 
-    /// The longer a shift goes on, the more it must have shown.
-    pub(super) fn are_streams(&self) -> bool {
+    /// The longer a shift goes on, the more it must have shown. A trial alone needs time, because evenly paced calls are steady too.
+    pub(super) fn are_streams(&self, has_stepped: bool) -> bool {
         let spent = self.counted.saturating_sub(self.began).div_duration_f64(DECIDED_WITHIN);
         self.strength <= (P.verdict * (spent - 1.0)).min(P.hint)
+            && (has_stepped || self.counted >= self.began + 2 * LASTING)
     }
 
     fn observe(&mut self, open: f64, kept: f64, noise: f64) {

@@ -5,7 +5,7 @@ use portolan_topology::feedback::Mode;
 
 use super::faults::{SLOW, failed_over};
 use super::run::Run;
-use super::world::{DT, Fault, Method, World};
+use super::world::{Cache, DT, Fault, Method, World};
 use super::{each_seed, each_seed_and};
 use crate::expect;
 
@@ -101,6 +101,32 @@ fn the_zone_stalls_and_some_calls_time_out() {
             run.world.zones[0].fault = Fault { delay, hung, ..Fault::default() };
         });
         expect!(run, run.fraction(42.0..97.0, |calls| calls.by_zone[0]), <= 0.1);
+        Ok(())
+    });
+}
+
+/// The next zone's sample is under one call a second, so the time varies widely.
+#[test]
+fn the_zone_stays_slow_after_all_were() {
+    let mut seconds = Vec::from_iter((0..20).map(|seed| {
+        let mut run = lagging(World::standard(40.0, seed));
+        run.run(15.0).world.everywhere.delay = 0.4;
+        run.run(20.0).world.everywhere.delay = 0.0;
+        run.world.zones[0].fault.delay = 0.4;
+        left_after(run.run(60.0), 35.0, 1)
+    }));
+    seconds.sort_by(f64::total_cmp);
+    assert!(seconds[16] <= 25.0 && seconds[19].is_finite(), "{seconds:?}");
+}
+
+#[test]
+fn calls_return_to_a_slow_zone_whose_cache_has_gone_cold() {
+    each_seed(|seed| {
+        let mut run = lagging(World::standard(80.0, seed));
+        run.run(15.0).world.zones[0].fault.delay = 0.3;
+        run.run(15.0).world.zones[0].fault.delay = 0.0;
+        run.world.cache = Some(Cache { miss: 0.12, rate: 20.0 });
+        expect!(run, run.run(100.0).fraction(120.0..130.0, |calls| calls.by_zone[0]), >= 0.33);
         Ok(())
     });
 }
