@@ -307,7 +307,8 @@ impl Recovery<'_> {
         if avoided.floor > 0.0 {
             let cautious = (CAUTIOUS_STEP * self.scope.flow(self.to) / self.rate.max(0.1)).max(2.0 * added);
             let room = self.scope.room(self.to, 0.0).map_or(cautious, |room| room / self.rate.max(0.1));
-            let step = if avoided.overloaded { cautious.min(room) } else { avoided.floor * (P.growth - 1.0) };
+            let cautious = if self.elsewhere_fails { cautious.max(room) } else { cautious.min(room) };
+            let step = if avoided.overloaded { cautious } else { avoided.floor * (P.growth - 1.0) };
             return (avoided.floor + step.clamp(FIRST_SHARE.0, LARGEST_STEP)).min(1.0);
         }
         let (signal, good, bad) = self.hypotheses(avoided);

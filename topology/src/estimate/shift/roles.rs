@@ -15,7 +15,7 @@ impl Shift {
     pub(super) fn follow_plan(&mut self, field: &mut Field<'_>) {
         let now = field.scope.now;
         self.sampled.retain(|to, _| field.allowed.contains(to));
-        self.origins.retain(|to, _| field.paths.get(to).is_some_and(|path| !path.is_unreachable()));
+        self.origins.retain(|to, _| !field.paths[to].is_unreachable());
         // The planner returns calls that can go nowhere else, and its plan without faults may have changed.
         let has_changed = |(to, path): &(&Locality, &Path)| {
             let cap = self.cap(to, field.paths).or(path.cap()).unwrap_or(1.0);
@@ -67,9 +67,8 @@ impl Shift {
 
     /// Whether a sampled path seems to do better than the origins, although its calls are too few to tell.
     pub(in crate::estimate) fn has_lead(&self, paths: &PathMap, now: Duration) -> bool {
-        let origins = Vec::from_iter(self.origins.keys().filter_map(|to| Some(&**paths.get(to)?)));
-        let mut sampled = self.sampled.keys().filter_map(|to| paths.get(to));
-        sampled.any(|path| lead(&origins, path, self.signal(), now) >= P.hint / 2.0)
+        let origins = self.origins(paths);
+        self.sampled.keys().any(|to| lead(&origins, &paths[to], self.signal(), now) >= P.hint / 2.0)
     }
 
     /// Caps a receiver that is as bad as the origins.

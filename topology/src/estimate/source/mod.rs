@@ -209,6 +209,10 @@ impl Paths {
             planned.is_some() || self.resumed.is_some_and(|at| scope.now < at + STARTING)
         });
         self.shift.take_if(|_| !is_enforced);
+        if let Some(shift) = &mut self.shift {
+            shift.origins.retain(|to, _| self.paths.contains_key(to));
+            shift.sampled.retain(|to, _| self.paths.contains_key(to));
+        }
     }
 
     fn absorb(&mut self, scope: &Scope<'_>) {

@@ -239,6 +239,16 @@ fn stalls_of_a_new_failover_region_keep_no_calls_in_a_failing_one() {
     });
 }
 
+#[test]
+fn the_zone_turns_unready_while_its_calls_overload_the_next() {
+    for steps in 8..48 {
+        let mut run = lagging(World::standard(240.0, 0).with_callers(1, 1, 240.0).with_capacity(100.0));
+        run.run(20.0).world.zones[0].fault.errors = 0.7;
+        run.run(f64::from(steps) * DT).world.zones[0].ready = 0;
+        assert_eq!(run.run(1.0).log.last().unwrap().shares[0], 0.0);
+    }
+}
+
 /// Fifty services with 1.5 calls a second each.
 fn quiet_services(seed: u64) -> Vec<Run> {
     (0..50).map(|service| lagging(World::standard(1.5, 50 * seed + service))).collect()
