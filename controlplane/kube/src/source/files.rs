@@ -10,12 +10,15 @@ use notify::event::{EventKind, ModifyKind, RenameMode};
 use notify::{RecommendedWatcher, RecursiveMode, Watcher};
 use parking_lot::Mutex;
 use portolan_core::tasks;
+use portolan_federation::disk::Disk;
 use portolan_federation::simulation::{self, spawn_blocking};
 use portolan_topology::changes::Selection;
 use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::filled::Filled;
 use super::folder::Folder;
 use super::listing::{Lister, is_manifest};
 use super::{Outputs, Senders, Source, publish};
@@ -91,18 +94,27 @@ impl std::panic::RefUnwindSafe for FilesSource {}
 impl FilesSource {
     /// Reads the folder once, and watches it from then on.
     pub async fn start(folder: PathBuf) -> Result<Self, FilesError> {
+        Self::start_with(folder, None).await
+    }
+
+    /// With a `disk`, a file that was emptied is an error after a restart too.
+    #[doc(hidden)]
+    pub async fn start_with(folder: PathBuf, disk: Option<Arc<dyn Disk>>) -> Result<Self, FilesError> {
         let unreadable = |source| FilesError::Unreadable { folder: folder.clone(), source };
         std::fs::read_dir(&folder).map_err(unreadable)?;
         let (events, seen) = mpsc::channel(EVENTS);
         let events = Inbox { events, files: Arc::default() };
         // Start the watch before the first read, so that no change is missed.
         let watcher = watch_folder(&folder, &events);
-        let state = Folder::new(folder.display().to_string());
+        let filled = disk.map(Filled::load);
+        let state =
+            Folder::new(folder.display().to_string()).after_restart(filled.iter().flat_map(Filled::files).collect());
         let mut read = look(Read { lister: Lister::default(), state }, folder.clone(), Selection::all()).await;
         let senders = Senders::default();
         publish_all(&mut read.state, &senders);
         let (source, outputs) = (senders.source(), senders.outputs());
-        let task = tasks::spawn_file_reader("files source", run(folder, read, (events, seen), watcher, senders));
+        let task =
+            tasks::spawn_file_reader("files source", run(folder, read, (events, seen), watcher, senders, filled));
         Ok(Self { source, outputs, _task: task })
     }
 
@@ -124,9 +136,20 @@ async fn run(
     (events, mut seen): (Inbox, mpsc::Receiver<Event>),
     mut watcher: Option<RecommendedWatcher>,
     senders: Senders,
+    mut filled: Option<Filled>,
 ) {
     let (mut inode, mut rescan) = (identity(&folder), Instant::now() + RESCAN);
+    let mut saving: Option<JoinHandle<Filled>> = None;
     loop {
+        // A slow disk must not delay the next change.
+        if let Some(saved) = saving.take_if(|saving| saving.is_finished()) {
+            filled = saved.await.ok();
+        }
+        if filled.is_some()
+            && let Some(files) = read.state.take_filled()
+        {
+            saving = filled.take().map(|filled| spawn_blocking(move || filled.save(files)));
+        }
         // `events` is held here, so `seen` never ends.
         if let Ok(Some(event)) = tokio::time::timeout_at(rescan, seen.recv()).await {
             // The next read covers all queued events.

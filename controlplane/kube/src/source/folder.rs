@@ -44,6 +44,8 @@ struct File {
     /// The hash of the last content read, whether valid or not.
     seen: Option<u64>,
     good: Option<Manifest>,
+    /// Whether it has had content, in this process or an earlier one.
+    was_filled: bool,
     error: Option<Box<str>>,
     warnings: Box<[String]>,
 }
@@ -72,6 +74,10 @@ pub(super) struct Folder {
     exports: Arc<Exports>,
     /// See [`Folder::take_addressing`].
     addressing: BTreeMap<ServiceId, ServiceAddressing>,
+    /// The files that had content before a restart, until the first listing.
+    filled_before: BTreeSet<u64>,
+    /// Whether [`Folder::take_filled`] may have changed.
+    filled_changed: bool,
 }
 
 impl Folder {
@@ -91,7 +97,20 @@ impl Folder {
             details: Arc::default(),
             exports: Arc::default(),
             addressing: BTreeMap::new(),
+            filled_before: BTreeSet::new(),
+            filled_changed: false,
         }
+    }
+
+    /// Continues from an earlier process's [`Folder::take_filled`].
+    pub(super) fn after_restart(self, filled_before: BTreeSet<u64>) -> Self {
+        Self { filled_before, ..self }
+    }
+
+    /// The hashed names of the files that have had content, if they may have changed since the last call.
+    pub(super) fn take_filled(&mut self) -> Option<BTreeSet<u64>> {
+        let filled = self.files.iter().filter(|(_, file)| file.was_filled).map(|(name, _)| xxh3_64(name.as_bytes()));
+        std::mem::take(&mut self.filled_changed).then(|| filled.collect())
     }
 
     /// Applies a listing of all files. Returns the new errors, for the log.
@@ -108,6 +127,7 @@ impl Folder {
         self.listed = true;
         self.files.values_mut().for_each(|file| file.listed = false);
         let (mut changed, rejected) = self.look(listing);
+        self.filled_before.clear();
         if self.files.extract_if(.., |_, file| !file.listed).count() > 0 {
             self.noted.retain(|name| self.files.contains_key(name));
             changed = None;
@@ -131,6 +151,7 @@ impl Folder {
             if matches!(content, Content::Same) {
                 continue;
             }
+            file.was_filled |= self.filled_before.contains(&xxh3_64(name.as_bytes()));
             let error_before = file.error.clone();
             match (file.look(&format!("{}/{name}", self.name), content), &mut changed) {
                 (Some(services), Some(changed)) => changed.extend(services.into_iter().map(|id| (id, name.clone()))),
@@ -169,6 +190,7 @@ impl Folder {
     }
 
     fn rejoin_all(&mut self) {
+        self.filled_changed = true;
         let good = || self.files.iter().filter_map(|(name, file)| Some((&**name, file.good.as_ref()?)));
         let Joined { services, details, addressing, repeated, around } =
             manifest::join_all(good(), &self.services.services);
@@ -263,7 +285,7 @@ impl File {
             return unchanged;
         }
         self.seen = Some(hash);
-        match read(path, &bytes, self.good.is_some()) {
+        match read(path, &bytes, &mut self.was_filled) {
             Ok((manifest, warnings)) => {
                 self.error = None;
                 let changed = self.good.as_ref().and_then(|before| before.changed_slices(&manifest));
@@ -279,13 +301,14 @@ impl File {
     }
 }
 
-fn read(path: &str, bytes: &[u8], has_content: bool) -> Result<(Manifest, Box<[String]>), String> {
+fn read(path: &str, bytes: &[u8], was_filled: &mut bool) -> Result<(Manifest, Box<[String]>), String> {
     let text = document::decode(path, bytes).map_err(|error| error.to_string())?;
     // An in-place rewrite truncates the file first.
-    if has_content && text.trim().is_empty() {
+    if *was_filled && text.trim().is_empty() {
         return Err(format!("{path}: the file is empty; delete the file to remove its objects"));
     }
     let (manifest, warnings) = manifest::parse(path, &text).map_err(|rejected| rejected.to_string())?;
+    *was_filled = !text.trim().is_empty();
     Ok((manifest, warnings.iter().map(ToString::to_string).collect()))
 }
 
@@ -327,6 +350,23 @@ mod tests {
         }
         folder.take(listing(&[("b.yaml", &service("b"))]));
         assert_eq!(names(&folder), ["b.shop"]);
+    }
+
+    #[test]
+    fn after_a_restart_only_a_file_that_had_content_may_not_be_empty() {
+        let restart = |folder: &mut Folder| Folder::new("m".into()).after_restart(folder.take_filled().unwrap());
+        let mut folder = Folder::new("m".into());
+        folder.take(listing(&[("a.yaml", &service("a")), ("unused.yaml", "")]));
+        for _ in 0..2 {
+            folder = restart(&mut folder);
+            let rejected = folder.take(listing(&[("a.yaml", ""), ("new.yaml", ""), ("unused.yaml", "")]));
+            assert_eq!(rejected, ["m/a.yaml: the file is empty; delete the file to remove its objects"]);
+            assert!(!folder.services().synced);
+        }
+        folder.take(listing(&[]));
+        folder = restart(&mut folder);
+        folder.take(listing(&[("a.yaml", "")]));
+        assert!(folder.services().synced);
     }
 
     #[test]

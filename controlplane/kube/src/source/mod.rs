@@ -5,6 +5,7 @@ mod compat;
 mod damped;
 mod details;
 pub mod files;
+mod filled;
 mod flap;
 mod folder;
 pub mod kube;

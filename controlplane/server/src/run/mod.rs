@@ -216,7 +216,7 @@ async fn start_stages(
         admin,
         metrics,
     } = config;
-    let inputs = Inputs::start(&cluster, topology, source, &credentials, &mut rng).await?;
+    let inputs = Inputs::start(&cluster, topology, source, &credentials, disk.clone(), &mut rng).await?;
     // Ports open before the federation starts, so that a port in use fails the start and no peer has seen this replica.
     let listeners = Listeners::open(&*net, xds, plaintext, admin, metrics).await?;
 

@@ -73,6 +73,7 @@ impl Inputs {
         topology: TopologyFrom,
         source: SourceFrom,
         credentials: &Arc<Credentials>,
+        disk: Arc<dyn Disk>,
         rng: &mut StdRng,
     ) -> Result<Self, StartError> {
         let mut watchers: Vec<Box<dyn Send + Sync>> = Vec::new();
@@ -91,7 +92,7 @@ impl Inputs {
         let (mut kubernetes, mut zones) = (None, None);
         let mut source = match source {
             SourceFrom::Files(folder) => {
-                let files = FilesSource::start(folder).await?;
+                let files = FilesSource::start_with(folder, Some(disk)).await?;
                 let source = files.outputs();
                 watchers.push(Box::new(files));
                 source

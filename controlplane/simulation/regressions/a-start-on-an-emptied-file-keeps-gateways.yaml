@@ -1,4 +1,3 @@
-# Explain: a replica that starts on an emptied file withdraws its Gateways. `status` says so, but a running replica keeps them.
 seed: 80479
 clusters:
   - {"region":0,"replicas":1,"voter":true,"network":0}
