@@ -127,11 +127,22 @@ fn is_usable(entry: &PlannedLocality, stable: &Plan) -> bool {
 
 /// Whether the stable backend has ready pods in `locality`, but has moved most calls to other zones of that cluster.
 fn is_avoided(locality: &Locality, stable: &Plan) -> bool {
-    let cluster: f64 = in_use(stable).filter(|it| it.locality.cluster == locality.cluster).map(|it| it.share).sum();
-    stable.priorities.iter().flatten().any(|it| {
+    let siblings = || in_use(stable).filter(|it| it.locality.cluster == locality.cluster);
+    let cluster: f64 = siblings().map(|it| it.share).sum();
+    stable.priorities.iter().flatten().filter(|it| it.locality == *locality && it.ready > 0).any(|it| {
         let is_limited = matches!(it.because, Reason::Full { demand: None, .. } | Reason::NothingReady);
-        it.locality == *locality && it.ready > 0 && is_limited && it.share < cluster / 2.0
+        // A drain replaces that reason. But it would not move calls to a farther zone that it covers too.
+        let is_passed_over =
+            is_drained(it) && siblings().any(|to| is_drained(to) && to.tier > it.tier && to.share > it.share);
+        (is_limited || is_passed_over) && it.share < cluster / 2.0
     })
+}
+
+fn is_drained(entry: &PlannedLocality) -> bool {
+    match entry.because {
+        Reason::Ramping { from, to } => to < from || to == 0.0,
+        _ => matches!(entry.because, Reason::Drained { .. } | Reason::DrainedButLast { .. }),
+    }
 }
 
 fn in_use(plan: &Plan) -> impl Iterator<Item = &PlannedLocality> {
