@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::history::{Drain, Event, Locality, Name, PORTS, PodState, Scope, Stop};
 use crate::oracle::rules::{Rules, list};
-use crate::oracle::{Excuse, Invariant, REACTION, Violation};
+use crate::oracle::{Invariant, REACTION, Violation};
 use crate::run::Run;
 use crate::system::balancer::{Shares, configured};
 use crate::system::client::Client;
@@ -23,6 +23,8 @@ const RAMP_LAG: u64 = 8;
 const TOLERANCE: f64 = 0.03;
 /// What a capacity adds to that: the planner lets utilization differ from its target of 80% by 5 points.
 const DEAD_BAND: f64 = 0.05 / 0.8;
+/// Demand follows a change slowly unless it is larger than this.
+const DEMAND_LAG: f64 = 0.3;
 
 fn locality(value: &Value) -> Option<Locality> {
     Locality::parse(value["region"].as_str()?, value["zone"].as_str().unwrap_or_default(), value["cluster"].as_str()?)
@@ -188,23 +190,19 @@ impl Run {
         if self.has_capacity(client) { TOLERANCE + DEAD_BAND } else { TOLERANCE }
     }
 
-    /// Whether `client` dials a name that a hand-written gateway does not route. `explain` and `what-if` take no name.
+    /// Whether `client` dials a name that a hand-written gateway does not route. `explain` takes no name.
     fn is_unmatched(&self, client: &Client) -> bool {
         client.call.name == Name::Short && self.system.world.lock().clusters.iter().any(|it| it.hand_written)
     }
 
-    /// Where the calls to the service of `client` go from its zone. Those to other ports count as its own, as in `what-if`.
-    fn zone_shares(&self, client: &Client) -> Shares {
+    /// Where the calls to the service of `client` go from its zone, under all names.
+    fn zone_rates(&self, client: &Client) -> Vec<(Locality, f64)> {
         let all = self
             .system
             .clients
             .values()
             .filter(|it| (it.locality, &it.call.service) == (client.locality, &client.call.service));
-        fractions(all.flat_map(|it| {
-            let shares =
-                served(if it.call.port != client.call.port && it.call.name.is_federated() { client } else { it });
-            shares.into_iter().map(|(to, share)| (to, share * f64::from(it.rate.get())))
-        }))
+        all.flat_map(|it| served(it).into_iter().map(|(to, share)| (to, share * f64::from(it.rate.get())))).collect()
     }
 
     pub fn rehearse(&mut self, scope: Scope, lose: bool) -> Result<(), Violation> {
@@ -212,25 +210,20 @@ impl Run {
             return Ok(());
         }
         let mut predictions = Vec::new();
-        for client in self.federated_clients() {
+        for client in self.system.clients.clone().into_values() {
             let (call, change) = (&client.call, if lose { "lose" } else { "drain" });
-            let mut others = self.system.clients.values().filter(|it| it.call.service == call.service);
-            let route = |it: &Client| self.system.world.lock().route_of(&it.call);
-            let is_named_apart =
-                |it: &Client| it.call.name == Name::Pod || (it.call.port != call.port && route(it) != route(&client));
-            let is_mixed =
-                others.any(|it| self.is_unmatched(it) || (it.locality == client.locality && is_named_apart(it)));
-            if self.oracle.report.excuse(Excuse::WorstName, is_mixed) {
-                continue;
-            }
-            let line = format!(
-                "GET what-if?{change}={scope}&services={}&port={}&detail=true",
-                call.service, PORTS[call.port].1
-            );
+            let line = format!("GET what-if?{change}={scope}&services={}&detail=true", call.service);
             let Some(answer) = self.ok(call.cluster, &line, "")? else { continue };
             // The backends of a route are listed beside the service.
             let flows = list(&answer["cases"][0]["services"]).iter().flat_map(|service| list(&service["flows"]));
             let own = flows.filter(|flow| locality(&flow["source"]) == Some(client.locality));
+            let counted: f64 = own.clone().filter_map(|it| it["before"].as_f64()).sum();
+            let sent: f64 = self.zone_rates(&client).iter().map(|(_, rate)| rate).sum();
+            if (counted - sent).abs() > DEMAND_LAG * counted.max(sent) {
+                let detail =
+                    format!("the zone of client {} sends {sent:.0} calls a second, not {counted:.0}", client.number);
+                return Err(self.violation(Invariant::WhatIf, detail));
+            }
             let rates = own.filter_map(|it| locality(&it["destination"]).zip(it["after"].as_f64()));
             let shares =
                 fractions(rates.map(|(to, rate)| (self.system.world.lock().seen_from(call.cluster, to), rate)));
@@ -238,7 +231,9 @@ impl Run {
         }
         let wrong = |run: &mut Self| {
             let mut all = predictions.iter();
-            Ok(all.find_map(|(client, it)| difference(client, &run.zone_shares(client), it, run.tolerance(client))))
+            Ok(all.find_map(|(client, it)| {
+                difference(client, &fractions(run.zone_rates(client)), it, run.tolerance(client))
+            }))
         };
         let moves = wrong(self)?.is_some();
         if lose {

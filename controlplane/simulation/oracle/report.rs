@@ -42,7 +42,6 @@ pub enum Excuse {
     Observed,
     Steps,
     NewStreams,
-    WorstName,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

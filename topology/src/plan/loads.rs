@@ -76,6 +76,18 @@ impl fmt::Display for Constraint {
 }
 
 impl Solution<'_> {
+    /// Each source, whether it calls the cluster-local name, a destination, and the requests per second between them.
+    #[doc(hidden)]
+    pub fn flows(&self) -> impl Iterator<Item = (&Locality, bool, &Locality, f64)> {
+        let solved = self.solved();
+        solved.sources.iter().zip(&solved.allocations).flat_map(move |(source, allocation)| {
+            self.world.destinations.iter().zip(&allocation.shares).filter_map(move |(to, share)| {
+                let demand = source.demand.filter(|demand| *demand > 0.0 && *share > NO_SHARE)?;
+                Some((&source.locality, source.cluster_local, to.locality, demand * share))
+            })
+        })
+    }
+
     /// The planned load of each locality that lists an endpoint, sorted by locality.
     #[must_use]
     pub fn loads(&self) -> Vec<Load> {

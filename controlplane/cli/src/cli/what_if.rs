@@ -42,7 +42,7 @@ pub(super) struct WhatIf {
     /// Evaluate only this service; repeatable. The output formats wide, json and yaml then show its traffic by source
     #[arg(long = "service", value_name = "SERVICE.NAMESPACE")]
     services: Vec<ServiceId>,
-    /// Evaluate only the calls to this port [default: each service's worst port]
+    /// Evaluate all calls as if they dialed this port [default: the ports that they dial]
     #[arg(long, value_name = "NUMBER")]
     port: Option<u16>,
     /// Exit with status 1 if any service meets this condition after the change; repeatable

@@ -2,6 +2,7 @@
 //! `explain`, `what-if`, the drain check and the dashboard all use it. Pure.
 
 pub(crate) mod legs;
+pub mod names;
 mod split;
 
 use std::cmp::Reverse;
@@ -71,7 +72,7 @@ pub struct Leg {
 }
 
 /// How a route leads to a backend.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Routed {
     pub dialed: ServicePort,
     /// The backend of the same rule that decides how many calls leave the cluster, if that is another one.

@@ -10,6 +10,7 @@ use portolan_topology::policy::ModeDefaults;
 use portolan_topology::view::Liveness;
 use serde::{Deserialize, Serialize};
 
+use super::call::names::{CalledName, ZoneRates};
 use super::core::PlanKey;
 use super::inputs::Inputs;
 use super::served::NameScope;
@@ -26,6 +27,9 @@ pub struct Findings {
     /// not part of [`Inputs::demand`].
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub local_demand: Vec<(Option<ZoneName>, f64)>,
+    /// How the calls are divided among names. Only predictions read it. Releases before 0.1.3 send none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub names: Vec<(CalledName, ZoneRates)>,
 }
 
 /// One cluster's path limits and capacity estimates for one port.
@@ -57,12 +61,12 @@ pub struct Controls {
 pub struct AllFindings(Arc<BTreeMap<ServiceId, Arc<FlatMap<ClusterName, Findings>>>>);
 
 impl AllFindings {
-    /// Replaces a cluster's findings, and returns whether they differ.
+    /// Replaces a cluster's findings, and returns whether plans may differ.
     pub(super) fn set(&mut self, cluster: ClusterName, service: &ServiceId, findings: Findings) -> bool {
         let services = Arc::make_mut(&mut self.0);
         let clusters = Arc::make_mut(services.entry(service.clone()).or_default());
         let before = clusters.remove(&cluster).unwrap_or_default();
-        let differs = before != findings;
+        let differs = (&before.ports, &before.local_demand) != (&findings.ports, &findings.local_demand);
         if findings != Findings::default() {
             // Unlike a parsed or collected vector, a clone has no spare capacity.
             clusters.insert(cluster, findings.clone());
@@ -77,7 +81,7 @@ impl AllFindings {
     }
 
     /// The findings of every cluster that has not failed.
-    fn current<'a>(
+    pub(super) fn current<'a>(
         &'a self,
         inputs: &'a Inputs,
         service: &ServiceId,
@@ -172,7 +176,7 @@ mod tests {
         let limits = vec![(place(source), vec![(place("e2/east-a"), Limit::Degraded { share: 0.5 })])];
         let estimates = vec![(place("e1/east-a"), estimate)];
         let port = PortFindings { port: 80, scope: NameScope::Federation, follows_estimates, limits, estimates };
-        Findings { ports: vec![port], local_demand: Vec::new() }
+        Findings { ports: vec![port], ..Findings::default() }
     }
 
     #[test]

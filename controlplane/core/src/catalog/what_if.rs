@@ -2,8 +2,10 @@
 
 mod cases;
 mod clients;
+mod combined;
 mod doubts;
 mod failover_demand;
+mod mix;
 pub mod model;
 mod service;
 #[cfg(test)]
@@ -22,6 +24,8 @@ use portolan_topology::view::Liveness;
 use self::cases::Change;
 pub use self::cases::Scopes;
 pub(crate) use self::cases::check_scope;
+use self::combined::{Combined, Mixes};
+use self::mix::Mix;
 use self::model::{Case, Figures, LostDemand, Outcome, Prediction, Row, ServicePrediction};
 use self::service::Service;
 pub(super) use self::service::split_flows;
@@ -48,7 +52,7 @@ pub struct Question {
     pub topology: Option<Arc<FullTopology>>,
     /// The services to evaluate; empty for all.
     pub services: Vec<ServiceId>,
-    /// The only dialed port to evaluate.
+    /// Evaluates all demand as if it dialed this port.
     pub port: Option<u16>,
     /// Whether every service gets its localities and flows.
     pub detail: bool,
@@ -122,6 +126,13 @@ fn predict(
     cancelled: impl Fn() -> bool,
 ) -> Result<Prediction, Error> {
     let overrides = take_local_drains(&mut present, context);
+    let own = &present.inputs.cluster;
+    let is_listed = question.topology.as_ref().is_none_or(|topology| topology.cluster(own).is_some());
+    let Some(client) = present.inputs.topology.locality(own, None).filter(|_| is_listed) else {
+        return Err(Error::Invalid(format!("the topology has no cluster `{own}`; ask a cluster that it lists")));
+    };
+    let legs = Legs::new(&present, &client, &question.services, now);
+    mix::add_unreported(&mut present, &legs, &client);
     let mut future = present.clone();
     if let Some(policy) = &question.policy {
         future.replace_policy(Some(policy.clone()));
@@ -130,31 +141,32 @@ fn predict(
         future.inputs.topology = topology.clone();
     }
     let inputs = &present.inputs;
-    let [Some(client), Some(_)] = [&present, &future].map(|it| it.inputs.topology.locality(&inputs.cluster, None))
-    else {
-        let error = format!("the topology has no cluster `{}`; ask a cluster that it lists", inputs.cluster);
-        return Err(Error::Invalid(error));
-    };
 
     let changes = cases::changes(question, &future.inputs.topology)?;
     let case = |change: &Change| Case { name: change.name(question), localities: Vec::new(), services: Vec::new() };
     let mut cases: Vec<Case> = changes.iter().map(case).collect();
     let mut totals = vec![BTreeMap::new(); cases.len()];
-    let legs = Legs::new(&present, &client, &question.services, now);
     for id in services(inputs, question).into_iter().chain(legs.backends()).collect::<BTreeSet<_>>() {
-        let called = legs.of_port(&present, id, &client, is_dialed(id), question.port);
+        let mut called = legs.of_port(&present, id, &client, is_dialed(id), question.port);
+        let (assumed, mut mixes) = (called.len(), Mixes::new());
+        if question.port.is_none() {
+            let mix = Mix::of(&present, &legs, id, &client);
+            called.extend(BTreeSet::from_iter(mix.legs().filter(|leg| !called.contains(leg)).cloned()));
+            mixes.insert(id.clone(), mix);
+            for canary in called.iter().flat_map(|leg| legs.canaries_of(leg)) {
+                mixes.entry(canary.query.service).or_insert_with_key(|id| Mix::of(&present, &legs, id, &client));
+            }
+        }
         let called = called.iter().filter_map(|leg| {
             let service = |planner| Service::new(planner, now, leg, &legs, &context.exported, &overrides);
-            Some((service(&present)?.evaluate(&Change::default(), None), service(&future)?))
+            service(&present).zip(service(&future))
         });
-        let mut called: Vec<_> = called.collect();
+        let mut combined = Combined::new(called.collect(), assumed, mixes);
         for ((change, case), totals) in changes.iter().zip(&mut cases).zip(&mut totals) {
             if cancelled() {
                 return Err(Error::Cancelled);
             }
-            // Demand is not reported by port or dialed name, so each gets all of it, and the worst represents the service.
-            let predictions = called.iter_mut().map(|(before, after)| after.compare(before, change, question.detail));
-            let Some(mut prediction) = predictions.min_by_key(|it| std::cmp::Reverse(it.after.outcome)) else { break };
+            let Some(mut prediction) = combined.predict(change, question.detail) else { break };
             prediction.doubts = doubts::of(&prediction, inputs, &context.incidents);
             prediction.localities.iter().for_each(|row| add(totals, row));
             if !question.detail && prediction.after.outcome == Outcome::Ok {

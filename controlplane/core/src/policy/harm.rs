@@ -48,7 +48,9 @@ impl PolicyService {
 }
 
 /// `None` unless the service is worse off than before.
-fn describe(ServicePrediction { service, before, after, localities, flows, .. }: &ServicePrediction) -> Option<String> {
+fn describe(
+    ServicePrediction { service, port, before, after, localities, flows, .. }: &ServicePrediction,
+) -> Option<String> {
     if after.outcome == Outcome::NoEndpoints && after.demand == 0.0 {
         return Some(format!("{service} would have no endpoints for the clients of some cluster"));
     }
@@ -62,6 +64,9 @@ fn describe(ServicePrediction { service, before, after, localities, flows, .. }:
         return Some(format!(
             "{service} would have no endpoints for {percent:.0}% of its calls, those from {clusters}"
         ));
+    }
+    if after.outcome == Outcome::NoEndpoints && before.outcome != Outcome::NoEndpoints {
+        return Some(format!("{service} would have no endpoints on port {port}, which has few or no calls now"));
     }
     let excess = |row: &&Row| row.after.utilization > Some(row.before.utilization.unwrap_or(0.0).max(1.0) + ROUNDING);
     let worst = localities.iter().filter(excess).filter_map(|row| Some((row.after.utilization?, &row.locality)));

@@ -53,8 +53,13 @@ fn encode(findings: &Findings) -> Option<Vec<u8>> {
             *share = (*share * SHARE_STEPS).round() / SHARE_STEPS;
         }
     }
-    let payload = serde_json::to_vec(&findings).ok()?;
-    if payload.len() <= MAX_RECORD {
+    let fitting = |findings: &Findings| serde_json::to_vec(findings).ok().filter(|it| it.len() <= MAX_RECORD);
+    // Without the names, predictions take the worst case.
+    let without_names = |findings: &mut Findings| {
+        findings.names.clear();
+        fitting(findings)
+    };
+    if let Some(payload) = fitting(&findings).or_else(|| without_names(&mut findings)) {
         return Some(payload);
     }
     // Drop the limits to fit: they only refine the view of our load, while all clusters must agree on the estimates.
@@ -67,9 +72,10 @@ fn decode(payload: &[u8]) -> Option<Findings> {
     let findings: Findings = serde_json::from_slice(payload).ok()?;
     let mut limits = findings.ports.iter().flat_map(|port| &port.limits).flat_map(|(_, limits)| limits);
     let mut estimates = findings.ports.iter().flat_map(|port| &port.estimates);
+    let mut rates = findings.names.iter().flat_map(|(_, rates)| rates).chain(&findings.local_demand);
     let valid = limits.all(|(_, limit)| (0.0..=1.0).contains(&limit.share()))
         && estimates.all(|(_, estimate)| (f64::MIN_POSITIVE..=MAX_RATE).contains(&estimate.per_endpoint))
-        && findings.local_demand.iter().all(|(_, rate)| (0.0..=MAX_RATE).contains(rate));
+        && rates.all(|(_, rate)| (0.0..=MAX_RATE).contains(rate));
     valid.then_some(findings)
 }
 
@@ -82,7 +88,7 @@ mod tests {
         r#""limits":[[{"region":"r","zone":"a","cluster":"c"},[[{"region":"r","zone":"b","cluster":"c"},"#,
         r#"{"state":"degraded","share":0.25}]]]],"#,
         r#""estimates":[[{"region":"r","zone":"a","cluster":"c"},{"perEndpoint":97.5,"source":"learned"}]]}],"#,
-        r#""localDemand":[["a",12.0]]}"#
+        r#""localDemand":[["a",12.0]],"names":[[{"scope":"cluster","port":80},[["a",7.0]]]]}"#
     );
 
     #[test]
@@ -94,7 +100,9 @@ mod tests {
 
     #[test]
     fn a_record_with_an_impossible_figure_is_ignored() {
-        for (valid, invalid) in [("0.25", "1.5"), ("97.5", "0"), ("97.5", "1e300"), ("12.0", "-1"), ("12.0", "null")] {
+        for (valid, invalid) in
+            [("0.25", "1.5"), ("97.5", "0"), ("97.5", "1e300"), ("12.0", "-1"), ("7.0", "-1"), ("12.0", "null")]
+        {
             assert_eq!(decode(PAYLOAD.replace(valid, invalid).as_bytes()), None, "{invalid}");
         }
     }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use portolan_core::catalog::call::Call;
+use portolan_core::catalog::call::names::CalledName;
 use portolan_core::catalog::served::Query;
 use portolan_federation::exchange::{Exchange, Message, Role, Snapshot};
 use portolan_topology::estimate::PathStatus;
@@ -40,6 +41,8 @@ pub(super) struct Clients {
     pub(super) queries: BTreeSet<Call>,
     /// Requests per second to the cluster-local name, by source zone.
     pub(super) local_demand: Vec<(Option<ZoneName>, f64)>,
+    /// Requests per second by source zone and name.
+    pub(super) names: Vec<(Option<ZoneName>, CalledName, f64)>,
 }
 
 /// What has changed at the other replicas.

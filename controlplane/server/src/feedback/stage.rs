@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use portolan_core::catalog::call::Call;
+use portolan_core::catalog::call::names::{self, CalledName};
 use portolan_core::catalog::findings::{Controls, Findings};
 use portolan_core::catalog::model::Hold;
 use portolan_core::catalog::served::{NameScope, PortRef, Query};
@@ -19,7 +20,7 @@ use portolan_federation::fleet::POLICY_FEEDBACK_FIELDS;
 use portolan_topology::changes::put;
 use portolan_topology::estimate::{PathState, PathStatus, STEP, Zones};
 use portolan_topology::names::{Locality, ServiceId, ZoneName};
-use portolan_xds::lrs::demand::{Meter, Rates};
+use portolan_xds::lrs::demand::{Meter, RECALL, Rates};
 use portolan_xds::lrs::feed::{Batch, Feed};
 use portolan_xds::lrs::store::INTERVAL;
 use tokio::sync::watch;
@@ -58,6 +59,7 @@ pub(super) struct Stage {
     started: Instant,
     feed: Arc<Feed>,
     meter: Meter,
+    names: Meter<CalledName>,
     held_demand: Held,
     next_hold: Duration,
     stranded: watch::Sender<Stranded>,
@@ -95,7 +97,7 @@ pub(super) struct Stage {
 #[derive(Default)]
 struct Dirty {
     ports: BTreeSet<PortKey>,
-    /// The services whose subscriptions or cluster-local demand have changed, here or at another replica.
+    /// The services whose subscriptions, cluster-local demand or called names have changed, here or at another replica.
     services: BTreeSet<ServiceId>,
     /// Whether this replica's role has changed which of its ports it shares.
     shared: bool,
@@ -110,6 +112,7 @@ impl Stage {
             started: Instant::now(),
             feed: feed.clone(),
             meter: Meter::new(demand, ORIGIN),
+            names: Meter::new(Rates::new(), ORIGIN),
             held_demand: Held::new(exchange.clone()),
             next_hold: ORIGIN,
             stranded: watch::Sender::default(),
@@ -268,7 +271,19 @@ impl Stage {
         self.next_hold = now + INTERVAL;
         let has_changed = self.held_demand.step(self.stranded.borrow().clone(), &self.meter, rates, now);
         self.failing.send_replace(self.held_demand.failing());
+        self.meter_names(now);
         has_changed
+    }
+
+    /// Held demand keeps its names.
+    fn meter_names(&mut self, now: Duration) {
+        let mut rates = self.feed.rates_by_name();
+        for (service, scope) in self.failing.borrow().keys() {
+            for (key, rate) in self.names.recent(service, RECALL, now).filter(|(key, _)| key.2.scope == *scope) {
+                rates.entry(key.clone()).or_insert(rate);
+            }
+        }
+        self.dirty.services.extend(self.names.changes(rates, now));
     }
 
     fn publish_demand(&mut self) {
@@ -436,7 +451,7 @@ impl Stage {
             let own = self.queries.get(service).into_iter().flatten().filter(|(_, is_own)| *is_own);
             let queries = own.map(|(call, _)| call.clone()).collect();
             let local_demand = self.local_demand.get(service).cloned().unwrap_or_default();
-            (service.clone(), Clients { queries, local_demand })
+            (service.clone(), Clients { queries, local_demand, names: self.names.demand_for(service).collect() })
         });
         self.replicas.share_clients(clients);
         let (mut edits, mut changed) = (Vec::new(), shared);
@@ -499,13 +514,15 @@ impl Stage {
     /// This cluster's findings for `service`.
     fn findings(&self, service: &ServiceId) -> Findings {
         let ports = self.ports.range(PortKey::all_of(service)).filter_map(|(_, port)| port.state.findings.clone());
-        let others = self.replicas.clients(service).into_iter().flat_map(|clients| clients.local_demand);
+        let clients = self.replicas.clients(service);
+        let names = clients.iter().flat_map(|it| it.names.iter().cloned()).chain(self.names.demand_for(service));
+        let others = clients.iter().flat_map(|it| it.local_demand.iter().cloned());
         let mut local_demand: BTreeMap<Option<ZoneName>, f64> = BTreeMap::new();
         for (zone, rate) in others.chain(self.local_demand.get(service).into_iter().flatten().cloned()) {
             *local_demand.entry(zone).or_default() += rate;
         }
         let local_demand = local_demand.into_iter().map(|(zone, rate)| (zone, (10.0 * rate).round() / 10.0));
-        Findings { ports: ports.collect(), local_demand: local_demand.collect() }
+        Findings { ports: ports.collect(), local_demand: local_demand.collect(), names: names::summarize(names) }
     }
 
     /// The name of a port, and its state if this replica shares it. A follower shares only what it has limited itself.

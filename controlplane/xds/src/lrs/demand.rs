@@ -8,10 +8,10 @@ use std::time::Duration;
 use portolan_core::catalog::served::NameScope;
 use portolan_topology::names::{ServiceId, ZoneName};
 
-/// A service, the zone of its callers, and the scope of the name that they call.
-pub type DemandKey = (ServiceId, Option<ZoneName>, NameScope);
+/// A service, the zone of its callers, and the name that they call: by default, only its scope.
+pub type DemandKey<N = NameScope> = (ServiceId, Option<ZoneName>, N);
 /// Requests per second.
-pub type Rates = BTreeMap<DemandKey, f64>;
+pub type Rates<N = NameScope> = BTreeMap<DemandKey<N>, f64>;
 
 /// The time constant of the average.
 const SMOOTHING: Duration = Duration::from_secs(8);
@@ -42,10 +42,10 @@ const STEADY: Duration = Duration::from_secs(3);
 
 /// The demand of one replica's clients.
 #[derive(Debug)]
-pub struct Meter {
-    series: BTreeMap<DemandKey, Series>,
+pub struct Meter<N = NameScope> {
+    series: BTreeMap<DemandKey<N>, Series>,
     /// The series that have ended recently.
-    ended: BTreeMap<DemandKey, Series>,
+    ended: BTreeMap<DemandKey<N>, Series>,
     updated: Duration,
 }
 
@@ -68,10 +68,10 @@ struct Series {
     peak: (f64, Duration),
 }
 
-impl Meter {
+impl<N: Ord + Clone + From<NameScope>> Meter<N> {
     /// A meter that continues from the demand that was `saved` before a restart.
     #[must_use]
-    pub fn new(saved: Rates, now: Duration) -> Self {
+    pub fn new(saved: Rates<N>, now: Duration) -> Self {
         let resumed = |rate| Series {
             stepped: now.saturating_sub(SMOOTHING),
             held_until: now + RECONNECT,
@@ -83,28 +83,40 @@ impl Meter {
     }
 
     /// Takes the current rates, and returns whether [`Meter::demand`] has changed.
-    pub fn update(&mut self, rates: Rates, now: Duration) -> bool {
+    pub fn update(&mut self, rates: Rates<N>, now: Duration) -> bool {
+        !self.changes(rates, now).is_empty()
+    }
+
+    /// Like [`Meter::update`], but returns the service of each series that has changed.
+    pub fn changes(&mut self, rates: Rates<N>, now: Duration) -> Vec<ServiceId> {
         let elapsed = now.saturating_sub(std::mem::replace(&mut self.updated, now));
-        let (mut changed, mut rates, mut new) = (false, rates.into_iter().peekable(), Vec::new());
+        let (mut changed, mut rates, mut new) = (Vec::new(), rates.into_iter().peekable(), Vec::new());
         self.series.retain(|key, series| {
             new.extend(std::iter::from_fn(|| rates.next_if(|(next, _)| next < key)));
             let rate = rates.next_if(|(next, _)| next == key).map_or(0.0, |(_, rate)| rate);
             series.smooth(rate, elapsed, now);
             let ended = rate == 0.0 && series.average < IDLE;
-            changed |= ended | series.publish(now);
+            changed.extend((ended | series.publish(now)).then(|| key.0.clone()));
             self.ended.extend(ended.then(|| (key.clone(), series.clone())));
             !ended
         });
         self.ended.retain(|_, series| now <= series.called.end + RECALL);
         new.extend(rates);
-        changed |= !new.is_empty();
+        changed.extend(new.iter().map(|(key, _)| key.0.clone()));
         self.series.extend(new.into_iter().map(|(key, rate)| (key, Series::new(rate, now))));
         changed
     }
 
     /// The demand to publish.
-    pub fn demand(&self) -> impl Iterator<Item = (&DemandKey, f64)> {
+    pub fn demand(&self) -> impl Iterator<Item = (&DemandKey<N>, f64)> {
         self.series.iter().map(|(key, series)| (key, series.published))
+    }
+
+    /// The part of it that is for `service`.
+    pub fn demand_for(&self, service: &ServiceId) -> impl Iterator<Item = (Option<ZoneName>, N, f64)> {
+        let later = self.series.range((service.clone(), None, NameScope::Federation.into())..);
+        let own = later.take_while(move |(key, _)| key.0 == *service);
+        own.map(|((_, zone, name), series)| (zone.clone(), name.clone(), series.published))
     }
 
     /// The demand for `service` from before its calls stopped, if it had any `within` this time.
@@ -113,8 +125,8 @@ impl Meter {
         service: &'a ServiceId,
         within: Duration,
         now: Duration,
-    ) -> impl Iterator<Item = (&'a DemandKey, f64)> {
-        let first = (service.clone(), None, NameScope::Federation);
+    ) -> impl Iterator<Item = (&'a DemandKey<N>, f64)> {
+        let first = (service.clone(), None, NameScope::Federation.into());
         let own =
             [&self.ended, &self.series].map(|all| all.range(&first..).take_while(move |(key, _)| key.0 == *service));
         own.into_iter().flatten().filter_map(move |(key, Series { called, peak: (peak, at), published, .. })| {

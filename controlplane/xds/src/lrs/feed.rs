@@ -1,13 +1,14 @@
 //! The feedback stage's view of the load store: the reports of subscribed clients, as samples for the estimators and as
 //! request rates for demand.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use envoy_types::pb::envoy::config::core::v3::Node;
 use parking_lot::RwLock;
+use portolan_core::catalog::call::names::CalledName;
 use portolan_core::catalog::served::{NameScope, PortRef, Query};
 use portolan_core::networks::ADDRESS_KEY;
 use portolan_topology::estimate::{ClientKind, Sample, Trust};
@@ -23,6 +24,7 @@ use super::store::{Calls, INTERVAL, LoadStore, Report};
 use super::tally::{self, Tallies};
 use crate::resources::class::ClientClass;
 use crate::resources::name::ResourceName;
+use crate::resources::target::Target;
 use crate::xds_common::GATEWAY;
 use crate::xds_common::locality::source_of;
 use crate::xds_common::metadata;
@@ -36,6 +38,8 @@ const MAX_WAITING_OF_ONE: usize = MAX_WAITING / 2;
 const LOG_EVERY: Duration = Duration::from_secs(60);
 /// A report that covers a longer interval does not reflect current load, and yields no sample.
 const MAX_SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
+/// The most combinations of zone and name that are metered for one service. Clients choose the names.
+const MAX_NAMES: usize = 64;
 /// Rates are summed as whole thousandths, so that removing a client's rate leaves no remainder.
 const PER_REQUEST: f64 = 1000.0;
 
@@ -112,7 +116,7 @@ pub(super) struct Input {
 /// The demand of one identity.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Claim {
-    key: DemandKey,
+    key: DemandKey<CalledName>,
     identity: Arc<str>,
     bounded: bool,
 }
@@ -162,10 +166,23 @@ impl Feed {
 
     /// First attempts per second of this cluster's clients, according to the newest report of each.
     pub fn rates(&self) -> Rates {
+        self.sums(|name| name.pod_in.is_none().then_some(name.scope)).into_iter().collect()
+    }
+
+    /// The same by name, with the calls to Pods' names. A service with too many names is left out.
+    pub fn rates_by_name(&self) -> Rates<CalledName> {
+        let sums = self.sums(|name| Some(name.clone()));
+        sums.chunk_by(|(a, _), (b, _)| a.0 == b.0).filter(|all| all.len() <= MAX_NAMES).flatten().cloned().collect()
+    }
+
+    /// Sums the rates by `group`, which must keep the order of names.
+    fn sums<N: PartialEq>(&self, group: impl Fn(&CalledName) -> Option<N>) -> Vec<(DemandKey<N>, f64)> {
         let Input { rates, logged, .. } = &mut self.store.state.lock().input;
         let mut claims: HashMap<&ServiceId, Claims<'_>> = HashMap::new();
         if rates.keys().any(|claim| claim.bounded) {
-            for (Claim { key: (service, ..), identity, bounded }, rate) in &*rates {
+            for (Claim { key: (service, ..), identity, bounded }, rate) in
+                rates.iter().filter(|(claim, _)| group(&claim.key.2).is_some())
+            {
                 claims.entry(service).or_default().add(identity, *bounded, *rate);
             }
         }
@@ -182,14 +199,15 @@ impl Feed {
             }
         }
         // Claims sort by their key first.
-        let mut sums: Vec<(&DemandKey, u128)> = Vec::with_capacity(rates.len());
-        for (Claim { key, identity, .. }, rate) in &*rates {
+        let mut sums: Vec<(DemandKey<N>, u128)> = Vec::with_capacity(rates.len());
+        for (Claim { key: (service, zone, name), identity, .. }, rate) in &*rates {
+            let Some(key) = group(name).map(|group| (service.clone(), zone.clone(), group)) else { continue };
             let bound = excessive.get(&key.0).filter(|(name, _)| *name == &**identity);
             let rate = bound.map_or(*rate, |(_, counted)| (*rate as f64 * counted).round() as u128);
             let others = sums.pop_if(|(last, _)| *last == key).map_or(0, |(_, sum)| sum);
             sums.push((key, others + rate));
         }
-        sums.into_iter().map(|(key, rate)| (key.clone(), rate as f64 / PER_REQUEST)).collect()
+        sums.into_iter().map(|(key, rate)| (key, rate as f64 / PER_REQUEST)).collect()
     }
 
     /// How many reports were for a service that their client does not subscribe to.
@@ -219,6 +237,7 @@ impl Feed {
             is_network_gateway: metadata(node, ADDRESS_KEY).is_some(),
             version: 0,
             subscriptions: BTreeMap::new(),
+            pod_services: BTreeSet::new(),
             rates: Vec::new(),
             first_attempts: HashMap::new(),
         }
@@ -238,8 +257,10 @@ pub(super) struct Caller {
     is_network_gateway: bool,
     version: u64,
     subscriptions: BTreeMap<ServiceId, Vec<Subscription>>,
+    /// The services of the Pods whose names it subscribes to.
+    pod_services: BTreeSet<ServiceId>,
     /// For the names in its last report whose retries it does not report apart.
-    first_attempts: HashMap<(ResourceName, Option<ServicePort>), FirstAttempts>,
+    first_attempts: HashMap<(ResourceName, CalledName), FirstAttempts>,
     rates: Vec<(Claim, u128)>,
 }
 
@@ -259,7 +280,13 @@ pub(super) struct Counted<'a> {
 
 impl Caller {
     /// Selects what counts of one request from the client at `source`. An empty one means that it made no calls.
-    pub(super) fn count<'a>(&mut self, source: &Locality, topology: &Topology, request: &'a [Calls]) -> Counted<'a> {
+    pub(super) fn count<'a>(
+        &mut self,
+        source: &Locality,
+        topology: &Topology,
+        request: &'a [Calls],
+        to_pods: &[Calls],
+    ) -> Counted<'a> {
         self.follow_subscriptions();
         let calls: Vec<&Calls> = request.iter().filter(|calls| self.counts(calls)).collect();
         let has_gateways = || topology.cluster(&source.cluster).is_some_and(|cluster| !cluster.gateways.is_empty());
@@ -270,7 +297,7 @@ impl Caller {
         };
         let (retries, mut earlier) = (self.feed.retries.read(), std::mem::take(&mut self.first_attempts));
         let rate = |calls: &Calls| {
-            let key = (calls.name.service.clone(), source.zone.clone(), calls.name.scope);
+            let key = (calls.name.service.clone(), source.zone.clone(), calls.called.clone());
             let bounded = self.identity.trust(&calls.name.service) == Trust::Bounded;
             let key = Claim { key, identity: self.identity.name.clone(), bounded };
             // A first report may cover only an instant.
@@ -280,7 +307,7 @@ impl Caller {
             if let Some(retries) = retries.get(&calls.name.service).filter(|_| self.kind != ClientKind::Portolan) {
                 let failed: f64 =
                     localities(calls).map(|(_, report)| PER_REQUEST * report.failed as f64 / seconds).sum();
-                let name = (calls.name.clone(), calls.dialed.clone());
+                let name = (calls.name.clone(), calls.called.clone());
                 let mut past = earlier.remove(&name).unwrap_or_default();
                 rate = past.estimate(rate, failed, *retries);
                 self.first_attempts.insert(name, past);
@@ -288,7 +315,10 @@ impl Caller {
             (key, rate as u128)
         };
         let own = Vec::from_iter(calls.iter().copied().filter(is_demand));
-        let rates = own.iter().copied().map(rate).filter(|(_, rate)| *rate > 0).collect();
+        let subscribes_elsewhere = self.feed.replicated && self.subscriptions.is_empty();
+        let to_pods = to_pods.iter().filter(|it| subscribes_elsewhere || self.pod_services.contains(&it.name.service));
+        let rates =
+            own.iter().copied().chain(to_pods.filter(is_demand)).map(rate).filter(|(_, rate)| *rate > 0).collect();
         Counted { calls, own, rates }
     }
 
@@ -375,8 +405,11 @@ impl Caller {
 
     fn follow_subscriptions(&mut self) {
         let Some(names) = self.feed.subscribers.changed(self.client, &mut self.version) else { return };
+        let targets = names.iter().filter_map(|name| Target::of_resource(name).ok());
+        let (pods, others): (Vec<_>, Vec<_>) = targets.partition(|target| target.host.is_some());
+        self.pod_services = pods.into_iter().map(|target| target.name.service).collect();
         let before = std::mem::take(&mut self.subscriptions);
-        for name in names.iter().filter_map(|name| name.parse::<ResourceName>().ok()) {
+        for Target { name, .. } in others {
             let called = before.get(&name.service).into_iter().flatten().any(|it| it.called && it.name == name);
             let ports = self.subscriptions.entry(name.service.clone()).or_insert_with(|| Vec::with_capacity(1));
             ports.push(Subscription { name, called });

@@ -19,7 +19,8 @@ use envoy_types::pb::envoy::service::load_stats::v3::load_reporting_service_serv
 use envoy_types::pb::envoy::service::load_stats::v3::{LoadStatsRequest, LoadStatsResponse};
 use envoy_types::pb::google::protobuf::Duration as ProtoDuration;
 use futures::{Stream, StreamExt, stream};
-use portolan_core::catalog::served::NameScope;
+use portolan_core::catalog::call::names::CalledName;
+use portolan_core::catalog::served::{NameScope, PortRef};
 use portolan_core::networks::ADDRESS_KEY;
 use portolan_topology::names::{ClusterName, Locality};
 use portolan_topology::topology::Topology;
@@ -38,7 +39,7 @@ use crate::resources::Kind;
 use crate::resources::class::ClientClass;
 use crate::resources::gateway::is_own;
 use crate::resources::groups;
-use crate::resources::name::{ResourceName, split_route};
+use crate::resources::target::Target;
 use crate::xds_common::Settings;
 use crate::xds_common::budget::Account;
 use crate::xds_common::counters::Counters;
@@ -165,11 +166,11 @@ impl LoadReports {
         let known = LazyCell::new(|| (self.known)());
         let mut valid = Vec::new();
         for stats in request.cluster_stats.iter().filter(|it| !is_own(Kind::Cds, &it.cluster_name)) {
-            let Ok(name) = stats.cluster_name.parse::<ResourceName>() else {
+            let Ok(Target { name, host, routed, is_unmatched, .. }) = Target::of_resource(&stats.cluster_name) else {
                 stats.upstream_locality_stats.iter().for_each(|_| self.store.drop_one());
                 continue;
             };
-            let dialed = split_route(&stats.cluster_name).map(|(_, routed)| routed.dialed);
+            let dialed = routed.as_ref().map(|routed| routed.dialed.clone());
             let forwarded = client.is_network_gateway && name.scope == NameScope::Cluster;
             let source = &*source_of(source, forwarded);
             let dropped = stats.total_dropped_requests;
@@ -208,8 +209,11 @@ impl LoadReports {
                 .filter_map(|(key, it)| it.open_if_warm().map(|open| (key.upstream.clone(), open)))
                 .collect();
             reports.extend(localities.into_iter().map(|(key, merged)| (key, merged.all)));
-            if !reports.is_empty() || (dropped > 0 && known(&name.service)) {
-                valid.push(Calls { name, dialed, forwarded, interval, dropped, reports, open_if_warm });
+            if !reports.is_empty() || (dropped > 0 && host.is_none() && known(&name.service)) {
+                let port = if let PortRef::Number(port) = name.port { Some(port) } else { None };
+                let pod_in = host.and(reports.last()).map(|(key, _)| Box::new(key.upstream.clone()));
+                let called = CalledName { scope: name.scope, port, routed: routed.map(Box::new), is_unmatched, pod_in };
+                valid.push(Calls { name, called, dialed, forwarded, interval, dropped, reports, open_if_warm });
             }
         }
         valid

@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
+use portolan_core::catalog::call::names::CalledName;
 use portolan_topology::names::{ClusterName, Locality, ServiceId, ServicePort};
 use portolan_topology::topology::Topology;
 use serde::{Deserialize, Serialize};
@@ -96,6 +97,7 @@ pub struct Report {
 #[derive(Debug)]
 pub(super) struct Calls {
     pub(super) name: ResourceName,
+    pub(super) called: CalledName,
     /// Set for the backend of a route.
     pub(super) dialed: Option<ServicePort>,
     /// Whether a network gateway forwarded them from another network.
@@ -398,9 +400,12 @@ impl Reporter {
 
     /// Applies one request of the client at `source`. `None` means that the client is quiet, which ends its demand but
     /// not its open requests.
-    pub(super) fn take(&mut self, source: &Locality, topology: &Topology, request: Option<Vec<Calls>>) {
+    pub(super) fn take(&mut self, source: &Locality, topology: &Topology, mut request: Option<Vec<Calls>>) {
+        // The calls to a Pod's name say nothing about its zone, and cannot be moved.
+        let to_pods = request.iter_mut().flat_map(|all| all.extract_if(.., |calls| calls.called.pod_in.is_some()));
+        let to_pods = Vec::from_iter(to_pods);
         let calls = request.as_deref().unwrap_or_default();
-        let counted = self.caller.as_mut().map(|caller| (caller.count(source, topology, calls), caller));
+        let counted = self.caller.as_mut().map(|caller| (caller.count(source, topology, calls, &to_pods), caller));
         let store = self.store.clone();
         calls.iter().for_each(|calls| store.tunneled.note(calls));
         let state = &mut *store.state.lock();

@@ -77,6 +77,11 @@ impl Target {
         })
     }
 
+    /// The target of a Cluster or an assignment. Their names do not depend on the client.
+    pub(crate) fn of_resource(name: &str) -> Result<Self, ResourceNameError> {
+        Self::resolve(name, "cluster.local", None)
+    }
+
     /// The target of the Listener `asked`, whose name gRPC sends as the authority of its calls.
     pub(super) fn dialed_as(&self, asked: &str, policy: &Effective) -> Self {
         let host = Hostname::Exactly(split_port(split_prefix(asked).1).0.to_ascii_lowercase());

@@ -8,7 +8,8 @@ use portolan_topology::names::{Locality, ServiceId};
 use portolan_topology::policy::model::{Effective, PolicySet};
 
 use crate::catalog::LiveCatalog;
-use crate::catalog::call::{self, Leg};
+use crate::catalog::call::names::CalledName;
+use crate::catalog::call::{self, Leg, Part};
 use crate::catalog::core::Core;
 use crate::catalog::model::{Inputs, Served};
 use crate::catalog::planner::Planner;
@@ -21,6 +22,8 @@ pub(in crate::catalog) struct Legs {
     by_backend: BTreeMap<ServiceId, BTreeSet<Leg>>,
     /// By stable leg, the legs that follow it.
     canaries: BTreeMap<Leg, BTreeSet<Leg>>,
+    /// By stable leg, its canaries without endpoints, each with the fewest calls that a rule gives it for one stable call.
+    stranded: BTreeMap<Leg, BTreeMap<Leg, f64>>,
 }
 
 impl Legs {
@@ -37,6 +40,7 @@ impl Legs {
                 let query = federated(id, number, client);
                 let Served::Present(service) = core.preview(&query.clone().into(), now) else { continue };
                 let parts = call::resolve(&query, &service, backends, &mut |call| core.preview(call, now));
+                legs.note_stranded(&parts);
                 for leg in parts.into_iter().filter_map(|part| part.leg) {
                     if let Some(stable) = leg.stable() {
                         legs.canaries.entry(stable).or_default().insert(leg.clone());
@@ -48,13 +52,48 @@ impl Legs {
         legs
     }
 
+    fn note_stranded(&mut self, rule: &[Part]) {
+        let weight =
+            |leg| rule.iter().filter(|it| it.leg.as_ref() == Some(leg)).map(|it| f64::from(it.weight)).sum::<f64>();
+        let unusable = rule.iter().filter(|it| matches!(&it.served, Served::Present(served) if !served.is_usable()));
+        for stable in rule.iter().filter(|it| it.weight > 0).flat_map(|it| &it.leg) {
+            let canaries = unusable.clone().flat_map(|it| &it.leg).filter(|it| it.stable().as_ref() == Some(stable));
+            let ratios = BTreeMap::from_iter(canaries.map(|it| (it.clone(), weight(it) / weight(stable))));
+            for (canary, least) in self.stranded.entry(stable.clone()).or_insert_with(|| ratios.clone()) {
+                *least = ratios.get(canary).map_or(0.0, |ratio| ratio.min(*least));
+            }
+        }
+    }
+
+    /// The canaries without endpoints, each with its calls for one call to its stable backend.
+    pub(in crate::catalog) fn stranded_canaries(&self) -> impl Iterator<Item = (Leg, f64)> {
+        let all = self.stranded.values().flatten();
+        all.flat_map(|(leg, ratio)| [false, true].map(|is_unmatched| (Leg { is_unmatched, ..leg.clone() }, *ratio)))
+    }
+
+    /// The leg whose policy and endpoints the calls to `name` get. `None` if its port or route is unknown.
+    pub(in crate::catalog) fn named(
+        &self,
+        planner: &Planner,
+        id: &ServiceId,
+        client: &Locality,
+        name: &CalledName,
+    ) -> Option<Leg> {
+        let port = name.port.filter(|port| numbers(planner, id).contains(port))?;
+        let routed = name.routed.as_deref().cloned();
+        let leg = Leg { query: federated(id, port, client), routed, pod_cluster: None, is_unmatched: false };
+        let is_known = leg.stable().is_none() || self.by_backend.get(id).is_some_and(|legs| legs.contains(&leg));
+        is_known.then_some(Leg { is_unmatched: name.is_unmatched, ..leg })
+    }
+
     /// The services that routes lead to.
     pub(in crate::catalog) fn backends(&self) -> impl Iterator<Item = &ServiceId> {
         self.by_backend.keys()
     }
 
-    pub(in crate::catalog) fn canaries_of(&self, stable: &Leg) -> impl Iterator<Item = &Leg> {
-        self.canaries.get(stable).into_iter().flatten()
+    pub(in crate::catalog) fn canaries_of(&self, stable: &Leg) -> Vec<Leg> {
+        let canaries = self.canaries.get(&Leg { is_unmatched: false, ..stable.clone() }).into_iter().flatten();
+        canaries.map(|leg| Leg { is_unmatched: stable.is_unmatched, ..leg.clone() }).collect()
     }
 
     /// Every leg that leads to `id`. A backend is called by its own name only if it is `dialed`.
@@ -97,6 +136,9 @@ impl Legs {
                 is_unmatched: false,
             }));
         }
+        // A route may lead to the dialed service itself.
+        let mut seen = BTreeSet::new();
+        legs.retain(|leg| seen.insert(leg.clone()));
         if planner.unmatched.contains(id) {
             legs.extend(legs.clone().into_iter().map(|leg| Leg { is_unmatched: true, ..leg }));
         }

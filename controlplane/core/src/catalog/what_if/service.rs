@@ -1,4 +1,4 @@
-//! Solves one service before and after a change, and compares the results.
+//! Solves one leg of a service before and after a change, and compares the results.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -22,6 +22,7 @@ use crate::catalog::call::legs::Legs;
 use crate::catalog::call::{Leg, follow};
 use crate::catalog::core::Key;
 use crate::catalog::planner::{Planner, Prepared};
+use crate::catalog::served::NameScope;
 use crate::overrides::Active;
 
 /// The planner leaves a locality this far above the target utilization before it moves load.
@@ -31,6 +32,8 @@ const ROUNDING: f64 = 1e-3;
 
 /// The planner's inputs for one port and name of a service.
 pub(super) struct Service<'a> {
+    pub(super) leg: Leg,
+    pub(super) canaries: Vec<Leg>,
     prepared: Prepared,
     /// The other side of its split: the stable backend of a canary, or the canaries of a stable backend.
     partners: Vec<Prepared>,
@@ -51,13 +54,33 @@ pub(super) struct Service<'a> {
 /// Source, destination and requests per second.
 pub(super) type Flows = Vec<(Locality, Locality, f64)>;
 
-/// Where a service's traffic goes.
-pub(super) struct Evaluation {
-    summary: Summary,
-    localities: BTreeMap<Locality, Figures>,
-    flows: Flows,
+/// The calls from one source to one destination.
+#[derive(Clone)]
+pub(super) struct Calls {
+    pub(super) scope: NameScope,
+    /// The index of the canary that they were taken over from.
+    pub(super) canary: Option<usize>,
+    pub(super) source: Locality,
+    /// `None` if they find no endpoint.
+    pub(super) destination: Option<Locality>,
+    pub(super) rate: f64,
+}
+
+/// Where all of a service's demand would go on one leg.
+pub(super) struct Placement {
+    pub(super) calls: Vec<Calls>,
+    ready: Vec<(Locality, u32)>,
     /// Empty after a change if the service has demand.
     clients: Clients,
+    /// `Ok` if the service has demand.
+    idle_outcome: Outcome,
+}
+
+/// Where a service's traffic goes.
+pub(super) struct Evaluation {
+    pub(super) summary: Summary,
+    localities: BTreeMap<Locality, Figures>,
+    flows: Flows,
 }
 
 impl<'a> Service<'a> {
@@ -77,7 +100,8 @@ impl<'a> Service<'a> {
             Some((planner.prepare(&key, now, Waiting::Counted), key.port))
         };
         let (id, stable, (mut prepared, port)) = (&leg.query.service, leg.stable(), prepare(leg)?);
-        let partners = stable.iter().chain(legs.canaries_of(leg)).filter_map(|leg| Some(prepare(leg)?.0)).collect();
+        let canaries = legs.canaries_of(leg);
+        let partners = stable.iter().chain(&canaries).filter_map(|leg| Some(prepare(leg)?.0)).collect();
 
         // Use capacity estimates for utilization even if the plan does not enforce them.
         let observed = prepared.policy.modes.capacity == Mode::Observe;
@@ -102,6 +126,8 @@ impl<'a> Service<'a> {
         let exceptions = exceptions.filter(|(name, drains)| !drains.is_empty() || (private && *name == cluster));
         let (is_canary, exceptions) = (stable.is_some(), exceptions.collect());
         Some(Self {
+            leg: leg.clone(),
+            canaries,
             prepared,
             partners,
             is_canary,
@@ -116,46 +142,73 @@ impl<'a> Service<'a> {
     }
 
     /// Solves the service as it would be after `change`. `before` is `None` for the present state.
-    pub(super) fn evaluate(&mut self, change: &Change, before: Option<&Evaluation>) -> Evaluation {
+    pub(super) fn place(&mut self, change: &Change, before: Option<&Placement>) -> Placement {
         let Prepared { assembled, local_demand, policy, .. } = &self.prepared;
         let saved = (assembled.view.clone(), local_demand.clone(), policy.drains.clone());
         let partners = self.partners.clone();
         self.apply(change);
         let view = &self.prepared.assembled.view;
-        let figures = |(locality, ready)| {
-            let failed = |locality: &Locality| view.liveness_of(&locality.cluster) == Liveness::Failed;
-            let ready = if failed(&locality) { 0 } else { ready };
-            (locality, Figures { ready, ..Figures::default() })
-        };
-        let ready = view.localities.iter().map(|(locality, state)| (locality.clone(), state.endpoints.ready));
-        let mut localities: BTreeMap<Locality, Figures> = ready.map(figures).collect();
-        let demand = view.demand.values().chain(self.prepared.local_demand.values()).fold(0.0, |sum, it| sum + it);
-        let clients = if demand > 0.0 && before.is_some() { Clients::default() } else { self.clients(change) };
-        let is_idle = demand == 0.0;
-        let (flows, handed_over) = if demand > 0.0 || !partners.is_empty() { self.flows() } else { (Vec::new(), 0.0) };
-        let demand = if self.is_canary { demand - handed_over } else { demand + handed_over };
-        // What remains of a canary's demand may be a rounding error.
-        let demand = if demand > ROUNDING * handed_over { demand } else { 0.0 };
+        let ready = Vec::from_iter(view.localities.iter().map(|(at, state)| {
+            (at.clone(), if view.liveness_of(&at.cluster) == Liveness::Failed { 0 } else { state.endpoints.ready })
+        }));
+        let is_idle = view.demand.values().chain(self.prepared.local_demand.values()).all(|rate| *rate == 0.0);
+        let clients = if is_idle || before.is_none() { self.clients(change) } else { Clients::default() };
+        let calls = if is_idle && partners.is_empty() { Vec::new() } else { self.calls() };
         self.partners = partners;
         (self.prepared.assembled.view, self.prepared.local_demand, self.prepared.policy.drains) = saved;
+        let idle_outcome = if is_idle { self.idle_outcome(&clients, before, change) } else { Outcome::Ok };
+        Placement { calls, ready, clients, idle_outcome }
+    }
 
-        let mut unserved = demand;
-        for (_, destination, rate) in &flows {
-            localities.entry(destination.clone()).or_default().requests_per_second += rate;
-            unserved -= rate;
+    /// What `change` leaves of the calls to a Pod's name. They can go nowhere else.
+    pub(super) fn calls_to_pod(&self, source: &Locality, pod: &Locality, rate: f64, change: &Change) -> Option<Calls> {
+        let ends =
+            contains(&change.lose, source) && (change.lost_demand == LostDemand::Ends || self.is_exempt(&change.lose));
+        let is_served = !contains(&change.lose, pod) && self.prepared.policy.allows(source, pod);
+        (!ends).then(|| Calls {
+            scope: NameScope::Cluster,
+            canary: None,
+            source: source.clone(),
+            destination: is_served.then(|| pod.clone()),
+            rate: rate * change.demand.unwrap_or(1.0),
+        })
+    }
+
+    /// Judges `calls`, which are parts of those that were `placed`, by this leg's policy and capacities.
+    pub(super) fn evaluate<'c>(
+        &self,
+        placed: impl IntoIterator<Item = &'c Placement>,
+        calls: impl IntoIterator<Item = &'c Calls>,
+        change: &Change,
+    ) -> Evaluation {
+        let (mut localities, mut outcome) = (BTreeMap::<Locality, Figures>::new(), Outcome::Ok);
+        for Placement { ready, idle_outcome, .. } in placed {
+            outcome = outcome.max(*idle_outcome);
+            for (locality, ready) in ready {
+                let most = &mut localities.entry(locality.clone()).or_default().ready;
+                *most = *ready.max(most);
+            }
+        }
+        let (mut flows, mut demand, mut unserved) = (Flows::new(), 0.0, 0.0);
+        for Calls { source, destination, rate, .. } in calls {
+            demand += rate;
+            if let Some(destination) = destination {
+                localities.entry(destination.clone()).or_default().requests_per_second += rate;
+                flows.push((source.clone(), destination.clone(), *rate));
+            } else {
+                unserved += rate;
+            }
         }
         for (locality, figures) in localities.iter_mut().filter(|(_, figures)| figures.ready > 0) {
             figures.share = Figures::share_of(figures.requests_per_second, demand);
             figures.utilization = self.capacities.get(locality).map(|(it, _)| figures.requests_per_second / it);
         }
-        let unserved = if unserved > ROUNDING * demand.max(handed_over) { unserved } else { 0.0 };
         let utilization = localities.values().filter_map(|figures| figures.utilization).reduce(f64::max);
-        let mut summary = Summary { outcome: Outcome::Ok, demand, unserved, utilization };
-        summary.outcome = self.outcome(&summary, &localities, change);
-        if is_idle {
-            summary.outcome = summary.outcome.max(self.idle_outcome(&clients, before, change));
-        }
-        Evaluation { summary, localities, flows, clients }
+        // A sum of shares has rounding errors.
+        let [demand, unserved] = [demand, unserved].map(|rate: f64| (rate * 1e6).round() / 1e6);
+        let mut summary = Summary { outcome, demand, unserved, utilization };
+        summary.outcome = outcome.max(self.outcome(&summary, &localities, change));
+        Evaluation { summary, localities, flows }
     }
 
     /// The most requests per second that this cluster gets: now, or after one of `losses`, once all clusters have scaled.
@@ -170,7 +223,8 @@ impl<'a> Service<'a> {
         let received = losses.map(|loss| vec![loss.clone()]).chain([Vec::new()]).map(|lose| {
             (self.prepared.assembled.view, self.partners) = (view.clone(), partners.clone());
             self.apply(&Change { lose, ..Change::default() });
-            self.flows().0.iter().filter(|(_, to, _)| to.cluster == *own).map(|(.., rate)| rate).sum()
+            let is_received = |calls: &Calls| calls.destination.as_ref().is_some_and(|to| to.cluster == *own);
+            self.calls().into_iter().filter(is_received).map(|calls| calls.rate).sum()
         });
         received.fold(0.0, f64::max)
     }
@@ -220,27 +274,36 @@ impl<'a> Service<'a> {
         }
     }
 
-    /// One solve for each exception, as its control plane would do it, and one for all other clusters. Also returns the
-    /// requests per second that a stable backend takes over from its canaries.
-    fn flows(&mut self) -> (Flows, f64) {
+    /// One solve for each exception, as its control plane would do it, and one for all other clusters.
+    fn calls(&mut self) -> Vec<Calls> {
+        use NameScope::{Cluster, Federation};
         let Self { prepared, partners, is_canary, exceptions, topology, .. } = self;
-        let (mut flows, mut handed_over) = (Flows::new(), 0.0);
+        let (mut calls, mut handed_over) = (Vec::new(), Vec::new());
+        let served =
+            |scope, canary| move |(source, to, rate)| Calls { scope, canary, source, destination: Some(to), rate };
         let mut solve = |prepared: &Prepared, drains: &[ActiveDrain], wanted: &dyn Fn(&ClusterName) -> bool| {
             let mut by_own_plan = Cow::Borrowed(prepared);
-            for mut partner in partners.iter().cloned() {
+            for (index, mut partner) in partners.iter().cloned().enumerate() {
                 partner.policy.drains.extend_from_slice(drains);
-                let (stable, canary) = if *is_canary { (&partner, prepared) } else { (prepared, &partner) };
-                let [of_canary, of_stable] = split_flows(stable, canary, topology, wanted);
-                handed_over += of_stable.iter().map(|(.., rate)| rate).sum::<f64>();
-                flows.extend(if *is_canary { of_canary } else { of_stable });
+                if *is_canary {
+                    let [kept, taken] = split_flows(&partner, prepared, topology, wanted);
+                    calls.extend(kept.into_iter().map(served(Federation, None)));
+                    handed_over.extend(taken.into_iter().map(served(Federation, None)));
+                } else {
+                    let [_, taken] = split_flows(prepared, &partner, topology, wanted);
+                    calls.extend(taken.into_iter().map(served(Federation, Some(index))));
+                }
             }
             if *is_canary {
                 // Only the calls to its cluster-local name remain.
                 by_own_plan.to_mut().assembled.view.demand.clear();
             }
-            for load in by_own_plan.solve(topology).loads() {
-                let inflows = load.sources.into_iter().filter(|inflow| wanted(&inflow.source.cluster));
-                flows.extend(inflows.map(|it| (it.source, load.locality.clone(), it.requests_per_second)));
+            for (source, is_local, to, rate) in by_own_plan.solve(topology).flows().filter(|it| wanted(&it.0.cluster)) {
+                calls.push(served(if is_local { Cluster } else { Federation }, None)((
+                    source.clone(),
+                    to.clone(),
+                    rate,
+                )));
             }
         };
         for (cluster, drains) in exceptions.iter() {
@@ -253,7 +316,21 @@ impl<'a> Service<'a> {
             }
         }
         solve(prepared, &[], &|source| exceptions.iter().all(|(cluster, _)| source != *cluster));
-        (flows, handed_over)
+        for (scope, demand) in [(Federation, &prepared.assembled.view.demand), (Cluster, &prepared.local_demand)] {
+            let mut left = demand.clone();
+            for placed in calls.iter().chain(&handed_over).filter(|it| it.scope == scope && it.canary.is_none()) {
+                left.get_mut(&placed.source).into_iter().for_each(|left| *left -= placed.rate);
+            }
+            left.retain(|source, left| *left > ROUNDING * demand[source]);
+            calls.extend(left.into_iter().map(|(source, rate)| Calls {
+                scope,
+                canary: None,
+                source,
+                destination: None,
+                rate,
+            }));
+        }
+        calls
     }
 
     fn target(&self) -> f64 {
@@ -266,7 +343,7 @@ impl<'a> Service<'a> {
     }
 
     /// The outcome without demand, when any cluster may have clients. Those that had no endpoints `before` do not count.
-    fn idle_outcome(&self, clients: &Clients, before: Option<&Evaluation>, change: &Change) -> Outcome {
+    fn idle_outcome(&self, clients: &Clients, before: Option<&Placement>, change: &Change) -> Outcome {
         let lost_all = clients.availability.values().all(|it| *it == Availability::Nothing);
         let remains =
             |it: &ClusterName| change.lost_demand != LostDemand::Ends || !cover(&change.lose, it, self.topology);
@@ -296,14 +373,12 @@ impl<'a> Service<'a> {
         }
     }
 
-    /// Evaluates `change` and compares the result with `before`.
-    pub(super) fn compare(&mut self, before: &Evaluation, change: &Change, with_flows: bool) -> ServicePrediction {
-        let after = self.evaluate(change, Some(before));
+    pub(super) fn compare(&self, before: &Evaluation, after: &Evaluation, with_flows: bool) -> ServicePrediction {
         let target = self.target();
         let mut rows: BTreeMap<&Locality, Row> = BTreeMap::new();
         for locality in before.localities.keys().chain(after.localities.keys()) {
             rows.entry(locality).or_insert_with(|| {
-                let [before, now] = [before, &after].map(|it| it.localities.get(locality).copied().unwrap_or_default());
+                let [before, now] = [before, after].map(|it| it.localities.get(locality).copied().unwrap_or_default());
                 let excess = now.utilization.filter(|it| *it > target + TOLERANCE + ROUNDING || *it > 1.0 + ROUNDING);
                 let pods_needed = excess.map_or(0, |it| pods(f64::from(now.ready) * (it / target - 1.0)));
                 Row { locality: locality.clone(), before, after: now, pods_needed }
@@ -322,7 +397,7 @@ impl<'a> Service<'a> {
             target_utilization: target,
             pods_needed,
             localities: rows.into_values().collect(),
-            flows: if with_flows { compare_flows(before, &after) } else { Vec::new() },
+            flows: if with_flows { compare_flows(before, after) } else { Vec::new() },
             doubts: Vec::new(),
         }
     }

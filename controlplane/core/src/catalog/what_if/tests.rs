@@ -6,6 +6,7 @@ use portolan_topology::service::Port;
 
 use super::*;
 use crate::catalog::call::BackendRef;
+use crate::catalog::call::names::{CalledName, ZoneRates};
 use crate::catalog::findings::{Findings, PortFindings};
 use crate::catalog::served::NameScope;
 use crate::catalog::tests::world::{TOPOLOGY, World, cluster, place, port, query, service};
@@ -358,8 +359,8 @@ fn cluster_local_demand_is_unserved_when_its_cluster_is_lost() {
     assert_eq!(ended.after.outcome, Outcome::Ok);
 }
 
-#[test]
-fn the_worst_called_port_represents_the_service() {
+/// Only the local cluster has port 90. Its clients have called both ports, and `names` says how often.
+fn with_two_ports(names: Vec<(CalledName, ZoneRates)>) -> World {
     let mut world = world(None);
     let cart = Arc::make_mut(Arc::make_mut(&mut world.inputs.local).services.get_mut(&service(SERVICE)).unwrap());
     cart.ports.push(Port { number: 90, name: Some("admin".to_owned()) });
@@ -367,10 +368,63 @@ fn the_worst_called_port_represents_the_service() {
     world.apply();
     let (scope, (limits, estimates)) = (NameScope::Federation, Default::default());
     let called = PortFindings { port: 80, scope, follows_estimates: true, limits, estimates };
-    let findings = Findings { ports: vec![called.clone(), PortFindings { port: 90, ..called }], ..Findings::default() };
+    let findings =
+        Findings { ports: vec![called.clone(), PortFindings { port: 90, ..called }], names, ..Findings::default() };
     world.core.set_findings(vec![(cluster("east-a"), service(SERVICE), findings)], world.now);
+    world
+}
+
+fn name(port: u16) -> CalledName {
+    CalledName { port: Some(port), ..NameScope::Federation.into() }
+}
+
+fn rates(zones: &[(&str, f64)]) -> ZoneRates {
+    zones.iter().map(|(zone, rate)| (Some(zone.parse().unwrap()), *rate)).collect()
+}
+
+/// The clients of the other cluster call only port 80.
+fn with_names_from_the_west(mut world: World) -> World {
+    let findings = Findings { names: vec![(name(80), Vec::new())], ..Findings::default() };
+    world.core.set_findings(vec![(cluster("west-a"), service(SERVICE), findings)], world.now);
+    world
+}
+
+#[test]
+fn the_worst_called_port_represents_the_service() {
+    let cart = only(ask(&with_two_ports(Vec::new()), &lose(&["region=east"])));
+    assert_eq!((cart.port, cart.after.outcome, cart.after.unserved), (90, Outcome::NoEndpoints, 300.0));
+}
+
+#[test]
+fn each_port_counts_for_its_calls_and_those_of_an_older_cluster_take_the_worst() {
+    let names = vec![(name(80), rates(&[("e1", 90.0), ("e2", 100.0)])), (name(90), rates(&[("e1", 10.0)]))];
+    let (world, question) = (with_two_ports(names), lose(&["region=east"]));
+    let cart = only(ask(&world, &question));
+    assert_eq!((cart.port, cart.after.unserved, loads(&cart)), (90, 110.0, vec![0.0, 0.0, 190.0]));
+    let world = with_names_from_the_west(world);
+    let cart = only(ask(&world, &question));
+    assert_eq!((cart.port, cart.after.unserved, loads(&cart)), (90, 10.0, vec![0.0, 0.0, 290.0]));
+    let cart = only(ask(&world, &Question { port: Some(80), ..question }));
+    assert_eq!((cart.after.outcome, loads(&cart)), (Outcome::Ok, vec![0.0, 0.0, 300.0]));
+}
+
+#[test]
+fn a_port_without_calls_at_the_moment_still_needs_endpoints() {
+    let world = with_names_from_the_west(with_two_ports(vec![(name(80), Vec::new())]));
     let cart = only(ask(&world, &lose(&["region=east"])));
-    assert_eq!((cart.port, cart.after.outcome), (90, Outcome::NoEndpoints));
+    assert_eq!((cart.port, cart.after.outcome, loads(&cart)), (90, Outcome::NoEndpoints, vec![0.0, 0.0, 300.0]));
+}
+
+#[test]
+fn calls_to_a_pod_do_not_move() {
+    let mut world = world(None);
+    let pod = CalledName { scope: NameScope::Cluster, pod_in: Some(Box::new(place("e1/east-a"))), ..name(80) };
+    let findings = Findings { names: vec![(pod, rates(&[("e2", 7.0)]))], ..Findings::default() };
+    world.core.set_findings(vec![(cluster("east-a"), service(SERVICE), findings)], world.now);
+    let after = |question| only(ask(&world, &question)).after;
+    assert_eq!((after(lose(&["zone=e1"])).unserved, after(lose(&["zone=e2"])).unserved), (7.0, 0.0));
+    assert_eq!(after(Question { drain: scopes(&["zone=e1"]), ..lose(&[]) }).outcome, Outcome::NotDrained);
+    assert_eq!(after(Question { lost_demand: LostDemand::Ends, ..lose(&["region=east"]) }).outcome, Outcome::Ok);
 }
 
 #[test]

@@ -1,0 +1,85 @@
+//! How a service's demand is divided among the ways in which it is called. Pure.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use portolan_topology::names::{ClusterName, Locality, ServiceId};
+
+use crate::catalog::call::Leg;
+use crate::catalog::call::legs::Legs;
+use crate::catalog::call::names::{CalledName, ZoneRates};
+use crate::catalog::planner::Planner;
+use crate::catalog::served::{NameScope, PortRef};
+
+/// The rates of each name. It has no leg if this cluster cannot plan it, as for a route that only another cluster has.
+type Names<'a> = Vec<(Option<Leg>, &'a ZoneRates)>;
+
+#[derive(Default)]
+pub(super) struct Mix<'a> {
+    names: BTreeMap<(&'a ClusterName, NameScope), Names<'a>>,
+    /// The calls to single Pods: the leg of their port, their source and destination, and requests per second.
+    pub(super) pods: Vec<(Leg, Locality, &'a Locality, f64)>,
+}
+
+impl<'a> Mix<'a> {
+    pub(super) fn of(planner: &'a Planner, legs: &Legs, id: &ServiceId, client: &Locality) -> Self {
+        let mut mix = Self::default();
+        for (cluster, findings) in planner.findings.current(&planner.inputs, id) {
+            for (name, rates) in &findings.names {
+                let leg = legs.named(planner, id, client, name);
+                match name.pod_in.as_deref() {
+                    None => mix.names.entry((cluster, name.scope)).or_default().push((leg, rates)),
+                    Some(pod) => mix.pods.extend(rates.iter().filter_map(|(zone, rate)| {
+                        Some((leg.clone()?, planner.inputs.topology.locality(cluster, zone.as_ref())?, pod, *rate))
+                    })),
+                }
+            }
+        }
+        mix
+    }
+
+    /// The legs that are known to have calls.
+    pub(super) fn legs(&self) -> impl Iterator<Item = &Leg> {
+        let named = self.names.values().flatten().filter_map(|(leg, _)| leg.as_ref());
+        named.chain(self.pods.iter().map(|(leg, ..)| leg))
+    }
+
+    /// The fraction of the demand of `source` in `scope` that takes `leg`. With `None`, the fraction whose leg is unknown.
+    pub(super) fn part(&self, leg: Option<&Leg>, scope: NameScope, source: &Locality) -> f64 {
+        let (mut part, mut total) = (0.0, 0.0);
+        for (theirs, rates) in self.names.get(&(&source.cluster, scope)).into_iter().flatten() {
+            let in_zone = rates.iter().filter(|(zone, _)| *zone == source.zone).map(|(_, rate)| rate);
+            let rate = if rates.is_empty() { 1.0 } else { in_zone.sum() };
+            total += rate;
+            part += if theirs.as_ref() == leg { rate } else { 0.0 };
+        }
+        if total > 0.0 { part / total } else { f64::from(leg.is_none()) }
+    }
+}
+
+/// Adds this cluster's calls to canaries without endpoints, which clients do not report. They follow from the calls to the
+/// stable backend, which takes them over in a failover.
+pub(super) fn add_unreported(planner: &mut Planner, legs: &Legs, client: &Locality) {
+    let inputs = &planner.inputs;
+    let demand = |id: ServiceId| inputs.demand.range((id.clone(), None)..).take_while(move |(key, _)| key.0 == id);
+    let mut added: Vec<(Leg, ZoneRates)> = Vec::new();
+    for (canary, ratio) in legs.stranded_canaries().filter(|(it, _)| demand(it.query.service.clone()).count() == 0) {
+        let Some(stable) = canary.stable() else { continue };
+        let mix = Mix::of(planner, legs, &stable.query.service, client);
+        let rates = demand(stable.query.service.clone()).filter_map(|((_, zone), rate)| {
+            let source = inputs.topology.locality(&inputs.cluster, zone.as_ref())?;
+            Some((zone.clone(), ratio * rate * mix.part(Some(&stable), NameScope::Federation, &source)))
+        });
+        added.push((canary, rates.filter(|(_, rate)| *rate > 0.0).collect()));
+    }
+    for (Leg { query, routed, is_unmatched, .. }, rates) in added.into_iter().filter(|(_, rates)| !rates.is_empty()) {
+        let PortRef::Number(port) = query.port else { continue };
+        let demand = Arc::make_mut(&mut planner.inputs.demand);
+        rates.iter().for_each(|(zone, rate)| *demand.entry((query.service.clone(), zone.clone())).or_default() += rate);
+        let own = planner.findings.current(&planner.inputs, &query.service).find(|(it, _)| **it == client.cluster);
+        let mut findings = own.map(|(_, findings)| findings.clone()).unwrap_or_default();
+        let name = CalledName { port: Some(port), routed: routed.map(Box::new), is_unmatched, ..query.scope.into() };
+        findings.names.push((name, rates));
+        planner.findings.set(client.cluster.clone(), &query.service, findings);
+    }
+}
