@@ -230,16 +230,14 @@ impl Planner {
         }
         let key = PlanKey { scope: NameScope::Federation, ..key.clone() };
         let network = |name: &ClusterName| topology.cluster(name).map(|cluster| &cluster.network);
-        let loads = self.prepare(&key.into(), now, Waiting::Counted).solve(topology).loads();
-        let remote = |load: &Load| {
-            let counts = |source: &ClusterName| {
-                let forwarded = network(source) != network(cluster);
-                source != cluster && !(forwarded && load.locality.cluster == *cluster)
-            };
-            let inflows = load.sources.iter().filter(|inflow| counts(&inflow.source.cluster));
-            (load.locality.clone(), inflows.map(|inflow| inflow.requests_per_second).sum())
-        };
-        loads.iter().map(remote).collect()
+        let (prepared, mut loads) = (self.prepare(&key.into(), now, Waiting::Counted), BTreeMap::new());
+        for (source, _, destination, rate) in prepared.solve(topology).flows() {
+            let is_forwarded = destination.cluster == *cluster && network(&source.cluster) != network(cluster);
+            if source.cluster != *cluster && !is_forwarded {
+                *loads.entry(destination.clone()).or_default() += rate;
+            }
+        }
+        loads
     }
 
     pub(super) fn basis(&self, key: &PlanKey, further_regions: usize, now: Duration) -> Basis {

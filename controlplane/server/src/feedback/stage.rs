@@ -382,35 +382,36 @@ impl Stage {
 
     /// Evaluates each zone from the pooled evidence of services with traffic. Returns whether a zone's state changed.
     fn pool_evidence(&mut self, now: Duration) -> bool {
-        let mut last = None;
-        let services = self.ports.iter().filter(|(_, port)| port.has_traffic(now)).map(|(key, _)| &key.service);
-        let services = services.filter(|service| last.replace(*service) != Some(*service));
-        let estimators = |service| self.ports.range(PortKey::all_of(service)).map(|(_, port)| port.estimator());
-        self.zones.step(services.map(estimators), now)
+        let ports = Vec::from_iter(&self.ports);
+        let services = ports.chunk_by(|(a, _), (b, _)| a.service == b.service);
+        let busy = services.filter(|ports| ports.iter().any(|(_, port)| port.has_traffic(now)));
+        self.zones.step(busy.map(|ports| ports.iter().map(|(_, port)| port.estimator())), now)
     }
 
     /// Steps the estimators that are due, and starts the probes that they need.
     fn evaluate(&mut self, now: Duration) {
         let topology = self.inputs.topology.borrow().clone();
         let zones_changed = self.pool_evidence(now);
-        let due: Vec<PortKey> =
-            self.ports.iter().filter(|(_, port)| port.is_due(zones_changed, now)).map(|(key, _)| key.clone()).collect();
-        for key in due {
-            let mut other_ports: BTreeMap<Locality, f64> = BTreeMap::new();
-            let siblings = self.ports.range(PortKey::all_of(&key.service)).filter(|(other, _)| **other != key);
-            for (destination, rate) in siblings.flat_map(|(_, port)| port.rates(now)) {
-                *other_ports.entry(destination.clone()).or_default() += rate;
-            }
-            let Some(port) = self.ports.get_mut(&key) else { continue };
-            port.update_remote_loads(&key, now, |key| self.inputs.catalog.remote_loads(key));
-            let mut recordings = self.recordings.lock();
-            let outcome = port.step(&key, &topology, &other_ports, &self.zones, recordings.recorder(&key, now), now);
-            recordings.follow(&key, !port.paths.is_empty(), &outcome, now);
-            drop(recordings);
-            outcome.transitions.into_iter().for_each(|status| log(&shown(&key, status)));
-            self.probes.request(&key, port, outcome.probe);
-            if outcome.changed {
-                self.dirty.ports.insert(key);
+        let mut ports = Vec::from_iter(&mut self.ports);
+        for service in ports.chunk_by_mut(|(a, _), (b, _)| a.service == b.service) {
+            for index in 0..service.len() {
+                if !service[index].1.is_due(zones_changed, now) {
+                    continue;
+                }
+                let (key, mut other_ports) = (service[index].0, BTreeMap::<Locality, f64>::new());
+                let siblings = service.iter().filter(|(other, _)| *other != key);
+                for (destination, rate) in siblings.flat_map(|(_, port)| port.rates(now)) {
+                    *other_ports.entry(destination.clone()).or_default() += rate;
+                }
+                let port = &mut *service[index].1;
+                port.update_remote_loads(key, now, |key| self.inputs.catalog.remote_loads(key));
+                let mut recordings = self.recordings.lock();
+                let outcome = port.step(key, &topology, &other_ports, &self.zones, recordings.recorder(key, now), now);
+                recordings.follow(key, !port.paths.is_empty(), &outcome, now);
+                drop(recordings);
+                outcome.transitions.into_iter().for_each(|status| log(&shown(key, status)));
+                self.probes.request(key, port, outcome.probe);
+                self.dirty.ports.extend(outcome.changed.then(|| key.clone()));
             }
         }
         self.probes.schedule(&self.ports, now);
