@@ -249,7 +249,12 @@ async fn what_if(fleet: Fleet, size: usize) -> Figures {
 
 async fn steady(fleet: Fleet, size: usize, rate: f64) -> Figures {
     let mut planes = fleet.start_all().await;
-    let _clients = join_all(planes.iter().map(|plane| watch(plane, size, 2, rate))).await;
+    // Starting everything at once starves the heartbeats on two cores, and the row would measure the false failovers.
+    let mut clients = Vec::new();
+    for cluster in 0..planes.len() {
+        per_second(&mut planes, 8).await;
+        clients.push(watch(&planes[cluster], size, 2, rate).await);
+    }
     // Demand and the estimators' baselines need time.
     let (warm_up, measured) = if rate > 0.0 { (40, 60) } else { (0, 20) };
     sleep(warm_up * SECOND).await;
