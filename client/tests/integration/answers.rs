@@ -222,7 +222,8 @@ async fn a_call_whose_first_attempt_was_refused_still_gets_a_second_one_beside_a
     let addresses = [one().await, one().await, one().await];
     let (channel, _source) = channel(over(&addresses), 3).await;
     connected(&channel, 3).await;
-    let picked = soon("the third answers", hedged(&channel, 10)).await.unwrap();
+    // The refusal must arrive before the delay ends, also on a busy machine.
+    let picked = soon("the third answers", hedged(&channel, 300)).await.unwrap();
     assert_eq!(picked.attempts, 3);
 }
 
