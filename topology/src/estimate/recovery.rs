@@ -100,6 +100,11 @@ impl Avoided {
         }
     }
 
+    /// Whether its next or present test probably fails calls.
+    pub(super) fn is_failing(&self) -> bool {
+        self.floor == 0.0 && self.bad.mostly_fail() && !self.is_unreachable()
+    }
+
     pub(super) fn cap(&self) -> f64 {
         self.step.map_or(self.floor, |(share, _)| share)
     }
@@ -130,6 +135,8 @@ pub(super) struct Recovery<'a> {
     pub(super) is_rescued: bool,
     /// Whether another path in use fails most calls, or fails some and has them only because nothing else can take them.
     pub(super) elsewhere_fails: bool,
+    /// Whether the test of another failing path has just begun.
+    pub(super) other_is_tested: bool,
 }
 
 /// What a path's calls show about its present share.
@@ -240,6 +247,7 @@ impl Recovery<'_> {
                 path.callers.hold_open_calls();
                 return release(path, now);
             }
+            (None, _) if self.other_is_tested && avoided.is_failing() && !self.elsewhere_fails => return false,
             (None, _) if self.is_due(&avoided) && !is_draining => {
                 avoided.step = Some((self.next_share(&avoided, 0.0), path.run.calls));
                 avoided.generation = self.scope.generation(self.to);

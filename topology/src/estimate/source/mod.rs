@@ -239,7 +239,9 @@ impl Paths {
 
     fn recover(&mut self, scope: &Scope<'_>, findings: &mut Findings) {
         let avoided = self.paths.iter().filter(|(_, path)| path.avoided.is_some());
-        let avoided: Vec<_> = avoided.map(|(to, path)| (to.clone(), path.run.since)).collect();
+        let mut avoided: Vec<_> = avoided.map(|(to, path)| (to.clone(), path.run.since)).collect();
+        // Failing paths are tested in turn, nearest first.
+        avoided.sort_by_key(|(to, _)| scope.planned(to).map(|it| &it.tier));
         for (to, since) in &avoided {
             let others = || self.paths.iter().filter(|(other, path)| *other != to && path.share > 0.0);
             // Paths with limits count only if they carry most of the calls.
@@ -261,6 +263,10 @@ impl Paths {
                     other != to
                         && path.share > P.after_tie.0
                         && path.callers.latest(scope.now).level(Signal::Errors) > most
+                }),
+                other_is_tested: self.paths.values().any(|path| {
+                    let is_tested = path.avoided.as_ref().is_some_and(|it| it.is_failing() && it.step.is_some());
+                    is_tested && scope.now < path.run.since + P.persistence
                 }),
                 is_rescued: self.paths.values().any(|path| path.displaced() > P.after_tie.0 && !path.is_unreachable()),
             };

@@ -1,4 +1,3 @@
-# CallsSucceed: the tests of two avoided zones coincide, and together fail 5% of the calls for over 2 s.
 seed: 200021
 clusters:
   - {"region":0,"replicas":3,"voter":true,"network":0,"hand_written":true}
