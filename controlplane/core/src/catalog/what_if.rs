@@ -149,8 +149,10 @@ fn predict(
     for id in services(inputs, question).into_iter().chain(legs.backends()).collect::<BTreeSet<_>>() {
         let mut called = legs.of_port(&present, id, &client, is_dialed(id), question.port);
         let (assumed, mut mixes) = (called.len(), Mixes::new());
-        if question.port.is_none() {
-            let mix = Mix::of(&present, &legs, id, &client);
+        let mix = Mix::of(&present, &legs, id, &client);
+        if question.port.is_some() {
+            mixes.insert(id.clone(), mix.only_pods());
+        } else {
             called.extend(BTreeSet::from_iter(mix.legs().filter(|leg| !called.contains(leg)).cloned()));
             mixes.insert(id.clone(), mix);
             for canary in called.iter().flat_map(|leg| legs.canaries_of(leg)) {
@@ -181,6 +183,7 @@ fn predict(
     }
     cases.iter_mut().zip(totals).for_each(|(case, totals)| finish(case, totals));
     let mut assumptions = assumptions(inputs, question);
+    assumptions.extend(mix::assumptions(&present));
     if legs.backends().next().is_some() {
         assumptions.push("Other clusters have the same routes as this one.".to_owned());
     }

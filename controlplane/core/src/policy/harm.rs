@@ -49,7 +49,7 @@ impl PolicyService {
 
 /// `None` unless the service is worse off than before.
 fn describe(
-    ServicePrediction { service, port, before, after, localities, flows, .. }: &ServicePrediction,
+    ServicePrediction { service, port, before, after, localities, flows, lost_idle_port, .. }: &ServicePrediction,
 ) -> Option<String> {
     if after.outcome == Outcome::NoEndpoints && after.demand == 0.0 {
         return Some(format!("{service} would have no endpoints for the clients of some cluster"));
@@ -65,7 +65,8 @@ fn describe(
             "{service} would have no endpoints for {percent:.0}% of its calls, those from {clusters}"
         ));
     }
-    if after.outcome == Outcome::NoEndpoints && before.outcome != Outcome::NoEndpoints {
+    let is_new = after.outcome == Outcome::NoEndpoints && before.outcome != Outcome::NoEndpoints;
+    if let Some(port) = lost_idle_port.or(is_new.then_some(*port)) {
         return Some(format!("{service} would have no endpoints on port {port}, which has few or no calls now"));
     }
     let excess = |row: &&Row| row.after.utilization > Some(row.before.utilization.unwrap_or(0.0).max(1.0) + ROUNDING);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use portolan_core::catalog::call::Call;
-use portolan_core::catalog::call::names::CalledName;
+use portolan_core::catalog::call::names::{self, CalledName, ZoneRates};
 use portolan_core::catalog::served::Query;
 use portolan_federation::exchange::{Exchange, Message, Role, Snapshot};
 use portolan_topology::estimate::PathStatus;
@@ -41,8 +41,23 @@ pub(super) struct Clients {
     pub(super) queries: BTreeSet<Call>,
     /// Requests per second to the cluster-local name, by source zone.
     pub(super) local_demand: Vec<(Option<ZoneName>, f64)>,
-    /// Requests per second by source zone and name.
-    pub(super) names: Vec<(Option<ZoneName>, CalledName, f64)>,
+    /// Requests per second by source zone and name. `None` from an earlier release.
+    pub(super) names: Option<Vec<NameRate>>,
+}
+
+type NameRate = (Option<ZoneName>, CalledName, f64);
+
+impl Clients {
+    fn is_empty(&self) -> bool {
+        self.queries.is_empty() && self.local_demand.is_empty() && self.names.iter().all(Vec::is_empty)
+    }
+}
+
+/// The names that a whole cluster calls. How its demand is divided among them is known only if every replica reports them.
+pub(super) fn called_names(others: &[Clients], own: impl Iterator<Item = NameRate>) -> Vec<(CalledName, ZoneRates)> {
+    let is_complete = others.iter().all(|it| it.names.is_some());
+    let all = others.iter().flat_map(|it| it.names.iter().flatten().cloned()).chain(own);
+    names::summarize(all.filter(|(_, name, _)| is_complete || name.pod_in.is_some()))
 }
 
 /// What has changed at the other replicas.
@@ -176,7 +191,7 @@ impl Replicas {
 
     pub(super) fn share_clients(&self, clients: impl Iterator<Item = (ServiceId, Clients)>) {
         let edit = |(service, clients): (ServiceId, Clients)| {
-            let json = serde_json::to_vec(&clients).ok().filter(|_| clients != Clients::default());
+            let json = serde_json::to_vec(&clients).ok().filter(|_| !clients.is_empty());
             (service.to_string(), json.map(payload))
         };
         if self.replicated {
@@ -222,4 +237,20 @@ pub(super) fn payload(json: Vec<u8>) -> bytes::Bytes {
 fn decode<T: DeserializeOwned>(payload: &[u8]) -> Option<T> {
     let decoded = serde_json::from_slice(payload);
     decoded.inspect_err(|error| tracing::debug!(%error, "ignoring feedback from another replica")).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use portolan_core::catalog::served::NameScope;
+
+    use super::*;
+
+    #[test]
+    fn the_names_at_one_replica_do_not_stand_for_the_clients_of_an_older_one() {
+        let name = CalledName { port: Some(80), ..NameScope::Federation.into() };
+        let beside =
+            |other: &str| called_names(&[decode(other.as_bytes()).unwrap()], [(None, name.clone(), 5.0)].into_iter());
+        assert_eq!(beside(r#"{"queries":[],"localDemand":[["a",7.0]]}"#), []);
+        assert_eq!(beside(r#"{"queries":[],"localDemand":[],"names":[]}"#), [(name.clone(), Vec::new())]);
+    }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use portolan_core::catalog::call::Call;
-use portolan_core::catalog::call::names::{self, CalledName};
+use portolan_core::catalog::call::names::CalledName;
 use portolan_core::catalog::findings::{Controls, Findings};
 use portolan_core::catalog::model::Hold;
 use portolan_core::catalog::served::{NameScope, PortRef, Query};
@@ -35,7 +35,7 @@ use super::port::{Port, PortKey, Ports, Probed, State};
 use super::probes::{Finished, Probes};
 use super::recordings::Recordings;
 use super::records::Records;
-use super::replicas::{Changes, Clients, Replicas, payload};
+use super::replicas::{Changes, Clients, Replicas, called_names, payload};
 use super::{Feedback, Inputs, Outflows, Refused};
 
 /// The stage's clock starts here, so that times before the start can be expressed.
@@ -452,7 +452,8 @@ impl Stage {
             let own = self.queries.get(service).into_iter().flatten().filter(|(_, is_own)| *is_own);
             let queries = own.map(|(call, _)| call.clone()).collect();
             let local_demand = self.local_demand.get(service).cloned().unwrap_or_default();
-            (service.clone(), Clients { queries, local_demand, names: self.names.demand_for(service).collect() })
+            let names = Some(self.names.demand_for(service).collect());
+            (service.clone(), Clients { queries, local_demand, names })
         });
         self.replicas.share_clients(clients);
         let (mut edits, mut changed) = (Vec::new(), shared);
@@ -516,14 +517,14 @@ impl Stage {
     fn findings(&self, service: &ServiceId) -> Findings {
         let ports = self.ports.range(PortKey::all_of(service)).filter_map(|(_, port)| port.state.findings.clone());
         let clients = self.replicas.clients(service);
-        let names = clients.iter().flat_map(|it| it.names.iter().cloned()).chain(self.names.demand_for(service));
+        let names = called_names(&clients, self.names.demand_for(service));
         let others = clients.iter().flat_map(|it| it.local_demand.iter().cloned());
         let mut local_demand: BTreeMap<Option<ZoneName>, f64> = BTreeMap::new();
         for (zone, rate) in others.chain(self.local_demand.get(service).into_iter().flatten().cloned()) {
             *local_demand.entry(zone).or_default() += rate;
         }
         let local_demand = local_demand.into_iter().map(|(zone, rate)| (zone, (10.0 * rate).round() / 10.0));
-        Findings { ports: ports.collect(), local_demand: local_demand.collect(), names: names::summarize(names) }
+        Findings { ports: ports.collect(), local_demand: local_demand.collect(), names }
     }
 
     /// The name of a port, and its state if this replica shares it. A follower shares only what it has limited itself.

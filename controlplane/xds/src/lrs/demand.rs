@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use portolan_core::catalog::call::names::CalledName;
 use portolan_core::catalog::served::NameScope;
 use portolan_topology::names::{ServiceId, ZoneName};
 
@@ -39,6 +40,19 @@ const IDLE: f64 = 0.05;
 pub const RECALL: Duration = Duration::from_secs(20);
 /// Calls that span less time are no demand worth remembering.
 const STEADY: Duration = Duration::from_secs(3);
+/// The most combinations of zone and name that are metered for one service. Clients choose the names.
+const MAX_NAMES: usize = 64;
+
+/// Takes sorted `rates`. A service's calls beyond [`MAX_NAMES`] still count, but without their port and route.
+pub(super) fn limit_names(rates: &[(DemandKey<CalledName>, f64)]) -> Rates<CalledName> {
+    let services = || rates.chunk_by(|(a, _), (b, _)| a.0 == b.0);
+    let mut limited = Rates::from_iter(services().flat_map(|all| all.iter().take(MAX_NAMES)).cloned());
+    for ((service, zone, name), rate) in services().flat_map(|all| all.iter().skip(MAX_NAMES)) {
+        let name = CalledName { pod_in: name.pod_in.clone(), ..name.scope.into() };
+        *limited.entry((service.clone(), zone.clone(), name)).or_default() += rate;
+    }
+    limited
+}
 
 /// The demand of one replica's clients.
 #[derive(Debug)]
@@ -222,6 +236,13 @@ mod tests {
             meter.demand().map(|(_, rate)| rate).sum()
         };
         measured.into_iter().map(second).collect()
+    }
+
+    #[test]
+    fn the_calls_to_too_many_names_count_without_a_name() {
+        let key = |port| ("a.shop".parse().unwrap(), None, CalledName { port, ..NameScope::Federation.into() });
+        let rates = limit_names(&Vec::from_iter((1..=100).map(|port| (key(Some(port)), 2.0))));
+        assert_eq!((rates.len(), rates[&key(Some(64))], rates[&key(None)]), (65, 2.0, 72.0));
     }
 
     #[test]

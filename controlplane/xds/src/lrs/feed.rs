@@ -17,7 +17,7 @@ use portolan_topology::topology::Topology;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::demand::{DemandKey, Rates};
+use super::demand::{DemandKey, Rates, limit_names};
 use super::identity::{Claims, Identity};
 use super::retries::FirstAttempts;
 use super::store::{Calls, INTERVAL, LoadStore, Report};
@@ -38,8 +38,6 @@ const MAX_WAITING_OF_ONE: usize = MAX_WAITING / 2;
 const LOG_EVERY: Duration = Duration::from_secs(60);
 /// A report that covers a longer interval does not reflect current load, and yields no sample.
 const MAX_SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
-/// The most combinations of zone and name that are metered for one service. Clients choose the names.
-const MAX_NAMES: usize = 64;
 /// Rates are summed as whole thousandths, so that removing a client's rate leaves no remainder.
 const PER_REQUEST: f64 = 1000.0;
 
@@ -169,10 +167,9 @@ impl Feed {
         self.sums(|name| name.pod_in.is_none().then_some(name.scope)).into_iter().collect()
     }
 
-    /// The same by name, with the calls to Pods' names. A service with too many names is left out.
+    /// The same by name, with the calls to Pods' names.
     pub fn rates_by_name(&self) -> Rates<CalledName> {
-        let sums = self.sums(|name| Some(name.clone()));
-        sums.chunk_by(|(a, _), (b, _)| a.0 == b.0).filter(|all| all.len() <= MAX_NAMES).flatten().cloned().collect()
+        limit_names(&self.sums(|name| Some(name.clone())))
     }
 
     /// Sums the rates by `group`, which must keep the order of names.

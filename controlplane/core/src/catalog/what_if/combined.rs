@@ -49,17 +49,22 @@ impl<'a> Combined<'a> {
         let legs = self.future.iter_mut().zip(&self.placed);
         let placed = Vec::from_iter(legs.map(|(service, before)| service.place(change, Some(before))));
         let all = self.candidates(&self.future, &placed, change).into_iter().zip(&self.before).enumerate();
+        let mut lost_idle_port = None;
         let ranked = all.map(|(at, (mut after, before))| {
             // A leg without calls may get some at any time.
             let is_harmed = !before.has_calls
                 && after.alone > before.alone
                 && matches!(after.alone, Outcome::NotDrained | Outcome::NoEndpoints);
+            if is_harmed && after.alone == Outcome::NoEndpoints {
+                lost_idle_port = Some(self.future[at].port);
+            }
             let outcome = &mut after.evaluation.summary.outcome;
             *outcome = if is_harmed { after.alone.max(*outcome) } else { *outcome };
             ((after.has_calls || is_harmed, *outcome, after.has_unserved), at, after.evaluation)
         });
         let (_, at, after) = ranked.min_by_key(|(rank, ..)| Reverse(*rank))?;
-        Some(self.future[at].compare(&self.before[at].evaluation, &after, with_flows))
+        let prediction = self.future[at].compare(&self.before[at].evaluation, &after, with_flows);
+        Some(ServicePrediction { lost_idle_port, ..prediction })
     }
 
     fn candidates(&self, legs: &[Service<'_>], placed: &[Placement], change: &Change) -> Vec<Candidate> {
@@ -90,8 +95,9 @@ impl<'a> Combined<'a> {
             let part = part(Some(leg)) + if takes_unknown { part(None) } else { 0.0 };
             Calls { rate: part * calls.rate, ..calls.clone() }
         });
-        let pods = mix(&service.leg.query.service).pods.iter().filter(|(leg, ..)| *leg == service.leg);
-        let pods = pods.filter_map(|(_, source, pod, rate)| service.calls_to_pod(source, pod, *rate, change));
+        let pods = mix(&service.leg.query.service).pods.iter();
+        let pods = pods.filter(|it| it.leg.as_ref().map_or(takes_unknown, |leg| *leg == service.leg));
+        let pods = pods.filter_map(|calls| service.calls_to_pod(calls, placed, change));
         weighted.chain(pods).filter(|calls| calls.rate > 0.0).collect()
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use portolan_topology::names::{ClusterName, Locality, ServiceId};
+use portolan_topology::view::Liveness;
 
 use crate::catalog::call::Leg;
 use crate::catalog::call::legs::Legs;
@@ -17,8 +18,16 @@ type Names<'a> = Vec<(Option<Leg>, &'a ZoneRates)>;
 #[derive(Default)]
 pub(super) struct Mix<'a> {
     names: BTreeMap<(&'a ClusterName, NameScope), Names<'a>>,
-    /// The calls to single Pods: the leg of their port, their source and destination, and requests per second.
-    pub(super) pods: Vec<(Leg, Locality, &'a Locality, f64)>,
+    pub(super) pods: Vec<PodCalls<'a>>,
+}
+
+/// The calls from one source to the names of the Pods in one locality.
+pub(super) struct PodCalls<'a> {
+    /// That of their port, if it is known.
+    pub(super) leg: Option<Leg>,
+    pub(super) source: Locality,
+    pub(super) pod: &'a Locality,
+    pub(super) rate: f64,
 }
 
 impl<'a> Mix<'a> {
@@ -30,7 +39,8 @@ impl<'a> Mix<'a> {
                 match name.pod_in.as_deref() {
                     None => mix.names.entry((cluster, name.scope)).or_default().push((leg, rates)),
                     Some(pod) => mix.pods.extend(rates.iter().filter_map(|(zone, rate)| {
-                        Some((leg.clone()?, planner.inputs.topology.locality(cluster, zone.as_ref())?, pod, *rate))
+                        let source = planner.inputs.topology.locality(cluster, zone.as_ref())?;
+                        Some(PodCalls { leg: leg.clone(), source, pod, rate: *rate })
                     })),
                 }
             }
@@ -38,10 +48,15 @@ impl<'a> Mix<'a> {
         mix
     }
 
+    /// Keeps only the calls to Pods' names, so that all demand takes an unknown leg.
+    pub(super) fn only_pods(self) -> Self {
+        Self { pods: self.pods, ..Self::default() }
+    }
+
     /// The legs that are known to have calls.
     pub(super) fn legs(&self) -> impl Iterator<Item = &Leg> {
         let named = self.names.values().flatten().filter_map(|(leg, _)| leg.as_ref());
-        named.chain(self.pods.iter().map(|(leg, ..)| leg))
+        named.chain(self.pods.iter().filter_map(|it| it.leg.as_ref()))
     }
 
     /// The fraction of the demand of `source` in `scope` that takes `leg`. With `None`, the fraction whose leg is unknown.
@@ -55,6 +70,18 @@ impl<'a> Mix<'a> {
         }
         if total > 0.0 { part / total } else { f64::from(leg.is_none()) }
     }
+}
+
+/// An assumption for each other cluster that has calls, and gives the names of none.
+pub(super) fn assumptions(planner: &Planner) -> impl Iterator<Item = String> {
+    let inputs = &planner.inputs;
+    let calling = inputs.others().filter(|it| it.liveness != Liveness::Failed && !it.demand.is_empty());
+    let unnamed = calling.filter(|cluster| {
+        let mut findings = cluster.demand.keys().flat_map(|(id, _)| planner.findings.current(inputs, id));
+        !findings.any(|(name, findings)| *name == cluster.name && !findings.names.is_empty())
+    });
+    let effect = "its calls take the worst port, and those to Pods' names are missing";
+    unnamed.map(move |it| format!("Cluster {} does not report the names that it calls; {effect}.", it.name))
 }
 
 /// Adds this cluster's calls to canaries without endpoints, which clients do not report. They follow from the calls to the

@@ -52,6 +52,9 @@ pub struct ServicePrediction {
     /// Why the localities that get more calls may do worse than predicted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub doubts: Vec<String>,
+    /// A port without calls at the moment that would lose its endpoints.
+    #[serde(skip)]
+    pub(crate) lost_idle_port: Option<u16>,
 }
 
 /// The most common of [`ServicePrediction::doubts`].

@@ -16,6 +16,7 @@ use portolan_topology::view::Liveness;
 use super::cases::{Change, contains, cover};
 use super::clients::{Availability, Backend, Clients};
 use super::failover_demand::{assume_scaled, end_own_drains};
+use super::mix::PodCalls;
 use super::model::{Figures, Flow, LostDemand, Outcome, Row, ServicePrediction, Summary};
 use crate::catalog::assemble::Waiting;
 use crate::catalog::call::legs::Legs;
@@ -38,7 +39,7 @@ pub(super) struct Service<'a> {
     /// The other side of its split: the stable backend of a canary, or the canaries of a stable backend.
     partners: Vec<Prepared>,
     is_canary: bool,
-    port: u16,
+    pub(super) port: u16,
     cluster: &'a ClusterName,
     topology: &'a Topology,
     /// Whether this cluster has endpoints that it does not export.
@@ -161,10 +162,12 @@ impl<'a> Service<'a> {
     }
 
     /// What `change` leaves of the calls to a Pod's name. They can go nowhere else.
-    pub(super) fn calls_to_pod(&self, source: &Locality, pod: &Locality, rate: f64, change: &Change) -> Option<Calls> {
+    pub(super) fn calls_to_pod(&self, calls: &PodCalls<'_>, placed: &Placement, change: &Change) -> Option<Calls> {
+        let &PodCalls { ref source, pod, rate, .. } = calls;
         let ends =
             contains(&change.lose, source) && (change.lost_demand == LostDemand::Ends || self.is_exempt(&change.lose));
-        let is_served = !contains(&change.lose, pod) && self.prepared.policy.allows(source, pod);
+        let is_down = contains(&change.lose, pod) || placed.ready.iter().any(|(at, ready)| at == pod && *ready == 0);
+        let is_served = !is_down && self.prepared.policy.allows(source, pod);
         (!ends).then(|| Calls {
             scope: NameScope::Cluster,
             canary: None,
@@ -399,6 +402,7 @@ impl<'a> Service<'a> {
             localities: rows.into_values().collect(),
             flows: if with_flows { compare_flows(before, after) } else { Vec::new() },
             doubts: Vec::new(),
+            lost_idle_port: None,
         }
     }
 

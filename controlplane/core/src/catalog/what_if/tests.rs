@@ -416,10 +416,40 @@ fn a_port_without_calls_at_the_moment_still_needs_endpoints() {
 }
 
 #[test]
+fn an_idle_port_that_loses_its_endpoints_is_named_beside_calls_that_already_have_none() {
+    let mut world =
+        with_names_from_the_west(with_two_ports(vec![(name(80), Vec::new()), calls_to_pod(Some(80), "w1/west-a")]));
+    world.update_remote("west-a", |west| west.liveness = Liveness::Failed);
+    world.apply();
+    let cart = only(ask(&world, &lose(&["region=east"])));
+    assert_eq!((cart.before.outcome, cart.port, cart.lost_idle_port), (Outcome::NoEndpoints, 80, Some(90)));
+}
+
+fn calls_to_pod(port: Option<u16>, at: &str) -> (CalledName, ZoneRates) {
+    (CalledName { port, pod_in: Some(Box::new(place(at))), ..NameScope::Cluster.into() }, rates(&[("e2", 7.0)]))
+}
+
+#[test]
+fn calls_to_a_pod_count_for_a_chosen_port_and_for_an_unknown_one() {
+    for (dialed, port, unserved) in [(Some(80), Some(80), 7.0), (Some(90), Some(80), 0.0), (None, None, 7.0)] {
+        let world =
+            with_names_from_the_west(with_two_ports(vec![(name(80), Vec::new()), calls_to_pod(dialed, "e1/east-a")]));
+        let cart = only(ask(&world, &Question { port, ..lose(&["zone=e1"]) }));
+        assert_eq!(cart.after.unserved, unserved, "{dialed:?} {port:?}");
+    }
+}
+
+#[test]
+fn a_cluster_that_reports_no_names_is_an_assumption() {
+    let is_named =
+        |world| ask(&world, &lose(&[])).unwrap().assumptions.iter().any(|it| it.contains("west-a does not report"));
+    assert!(is_named(world(None)) && !is_named(with_names_from_the_west(world(None))));
+}
+
+#[test]
 fn calls_to_a_pod_do_not_move() {
     let mut world = world(None);
-    let pod = CalledName { scope: NameScope::Cluster, pod_in: Some(Box::new(place("e1/east-a"))), ..name(80) };
-    let findings = Findings { names: vec![(pod, rates(&[("e2", 7.0)]))], ..Findings::default() };
+    let findings = Findings { names: vec![calls_to_pod(Some(80), "e1/east-a")], ..Findings::default() };
     world.core.set_findings(vec![(cluster("east-a"), service(SERVICE), findings)], world.now);
     let after = |question| only(ask(&world, &question)).after;
     assert_eq!((after(lose(&["zone=e1"])).unserved, after(lose(&["zone=e2"])).unserved), (7.0, 0.0));
