@@ -10,13 +10,15 @@ use std::time::Duration;
 use async_trait::async_trait;
 use parking_lot::{Mutex, RwLock};
 use portolan_controlplane::catalog::served::{Catalog as _, NameScope, PortRef, Query};
-use portolan_controlplane::config::{Config, SourceFrom};
+use portolan_controlplane::config::{Config, Options, SourceFrom};
 use portolan_controlplane::source::kube::KubeConfig;
 use portolan_federation::PeerPort;
 use portolan_federation::disk::{Disk, MemoryDisk, Store};
 use portolan_federation::net::{BoxStream, Listener, Net, TokioNet};
+use portolan_topology::view::Liveness;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
+use tokio::runtime::Builder;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
@@ -90,6 +92,30 @@ async fn run_panics_after_a_failure_and_returns_after_a_shutdown() {
     let shutdown = CancellationToken::new();
     shutdown.cancel();
     run(site.config("west-a"), shutdown).await.unwrap().unwrap().unwrap();
+}
+
+#[test]
+fn heartbeats_go_on_while_clients_and_planning_occupy_their_threads() {
+    let threads = |count| Builder::new_multi_thread().worker_threads(count).enable_all().build().unwrap();
+    let (peer, busy, federation) = (threads(2), threads(1), threads(2));
+    let mut site = peer.block_on(Site::new());
+    let west = peer.block_on(site.start("west-a"));
+    let mut options = Options::default();
+    options.federation_runtime = Some(federation.handle().clone());
+    let (disk, rng) = (Arc::new(MemoryDisk::default()), StdRng::seed_from_u64(8));
+    let east = portolan_controlplane::start_with(site.config("east-a"), options, Arc::new(TokioNet), disk, rng);
+    let east = busy.block_on(east).unwrap();
+    let are_fresh = async || {
+        let remotes = [&east, &west].map(|it| it.federation().remote().borrow().clone());
+        remotes.iter().all(|it| it.clusters.values().any(|it| it.liveness == Liveness::Fresh))
+    };
+    peer.block_on(until(LIMIT, "both have heard of each other", are_fresh));
+
+    let (_release, released) = mpsc::channel::<()>();
+    busy.spawn(async move { released.recv().unwrap_err() });
+    // A cluster is suspect after 2 s of silence.
+    peer.block_on(async { tokio::time::sleep(Duration::from_secs(4)).await });
+    peer.block_on(until(LIMIT, "both still hear each other", are_fresh));
 }
 
 /// Collects the log, and panics in the task that logs a topology change.

@@ -36,6 +36,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use rustix::io::fcntl_dupfd_cloexec;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use tokio::runtime::{Builder, Handle};
 use tracing_subscriber::EnvFilter;
 
 use super::{Failure, output};
@@ -318,10 +319,14 @@ impl Serve {
         grow_file_table();
         // When thousands of streams wake, a worker's queue overflows into the global queue. By default tokio polls that
         // as rarely as every 127 ticks, which would delay its tasks, including the next update, by several rounds.
-        let runtime = tokio::runtime::Builder::new_multi_thread().global_queue_interval(2).enable_all().build()?;
-        let done = runtime.block_on(self.serve());
+        let runtime = Builder::new_multi_thread().global_queue_interval(2).enable_all().build()?;
+        // With two threads, heartbeats do not wait for a large merge or policy write.
+        let federation =
+            Builder::new_multi_thread().worker_threads(2).thread_name("federation").enable_all().build()?;
+        let done = runtime.block_on(self.serve(federation.handle().clone()));
         // A hung task must not prevent the process from exiting.
         runtime.shutdown_timeout(Duration::from_secs(1));
+        federation.shutdown_timeout(Duration::from_secs(1));
         done
     }
 
@@ -405,7 +410,7 @@ impl Serve {
         }
     }
 
-    async fn serve(self) -> Result<(), Failure> {
+    async fn serve(self, federation_runtime: Handle) -> Result<(), Failure> {
         let name = self.topology.display().to_string();
         let (topology, _) = topology_file::check(&name, &topology_file::read(&self.topology)?, &self.cluster)?;
         let disk = DirDisk::open(&self.data_dir, &format!("{}/{}", self.cluster, self.node))?;
@@ -417,7 +422,8 @@ impl Serve {
         let marking = if self.mark_silent_replicas { Some(self.kubernetes().await?) } else { None };
         let seed: [u8; 32] = rand::random();
         let (source, publisher) = (self.source_from().await?, self.publisher().await?);
-        let options = self.options();
+        let mut options = self.options();
+        options.federation_runtime = Some(federation_runtime);
         let config = self.config(source, publisher, Arc::new(credentials));
         let (name, replicas) = (config.node.clone(), config.nodes.clone());
         let running =
@@ -534,7 +540,7 @@ impl Serve {
 /// returned sender is dropped.
 fn watchdog(liveness: Liveness) -> std::io::Result<mpsc::Sender<()>> {
     let (stop, stopped) = mpsc::channel();
-    let runtime = tokio::runtime::Handle::current();
+    let runtime = Handle::current();
     std::thread::Builder::new().name("watchdog".into()).spawn(move || {
         let mut logged = BTreeSet::new();
         while stopped.recv_timeout(Duration::from_secs(1)) == Err(mpsc::RecvTimeoutError::Timeout) {

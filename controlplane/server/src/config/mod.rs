@@ -21,6 +21,7 @@ use portolan_topology::names::{ClusterName, NodeName};
 use portolan_topology::policy::ModeDefaults;
 use portolan_topology::topology::Topology;
 pub use portolan_xds::xds_common::options::{ReportMode, StatusScope, XdsOptions};
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 pub use self::admin_access::AdminAccess;
@@ -65,6 +66,9 @@ pub struct Options {
     pub xds: XdsOptions,
     /// The cluster's DNS domain, if it is not `cluster.local`.
     pub cluster_domain: Option<String>,
+    /// The runtime of gossip, Raft and the peer connections, if it is not the caller's. On a shared one, heartbeats wait behind
+    /// clients and planning when CPU is short, and peers may take this cluster for failed.
+    pub federation_runtime: Option<Handle>,
 }
 
 /// Where the topology comes from.

@@ -170,7 +170,14 @@ impl Stage {
         loop {
             tokio::select! {
                 () = shutdown.cancelled() => break,
-                _ = steps.tick() => self.step(self.now()),
+                _ = steps.tick() => {
+                    let began = self.now();
+                    self.step(began);
+                    // Steps without a pause would never yield the thread, and would count as a stall.
+                    if self.now() >= began + STEP {
+                        steps.reset();
+                    }
+                }
                 finished = self.probes.next() => self.probed(finished, self.now()),
                 () = changed(&mut fleet) => self.update_controls(),
                 () = changed(&mut overrides) => self.update_controls(),

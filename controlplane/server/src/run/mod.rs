@@ -5,6 +5,7 @@ mod local_state;
 mod pipeline;
 mod servers;
 
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,6 +25,7 @@ use portolan_kube::publishing::Publishing;
 use portolan_kube::source::files::FilesError;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
+use tokio::runtime::Handle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -233,7 +235,7 @@ async fn start_stages(
     federation_options.full_topology = inputs.full_topology.clone();
     federation_options.addressing = inputs.source.addressing.clone();
     let federation = portolan_federation::start_with(federation, federation_options, net.clone(), disk.clone(), rng);
-    let federation = Arc::new(federation.await?);
+    let federation = Arc::new(within(options.federation_runtime.as_ref(), Box::pin(federation)).await?);
     let shutdown = CancellationToken::new();
     let overrides = Overrides::start(cluster.clone(), federation.clone(), disk.clone(), overrides_rng).await;
     let pipeline = Pipeline::start(cluster, node, &options, inputs, federation, overrides, net, disk, &shutdown);
@@ -242,4 +244,13 @@ async fn start_stages(
     let servers = servers::start(listeners, &pipeline, &credentials, &options.admin, started, &shutdown).await?;
     let controllers = pipeline.start_controllers(&mut kube_rng);
     Ok(Running { addresses, pipeline, publishing, shutdown, servers, controllers })
+}
+
+/// Awaits `future`, whose tasks, sockets and timers then belong to `runtime`.
+async fn within<T>(runtime: Option<&Handle>, mut future: BoxFuture<'_, T>) -> T {
+    poll_fn(|context| {
+        let _entered = runtime.map(Handle::enter);
+        future.as_mut().poll(context)
+    })
+    .await
 }

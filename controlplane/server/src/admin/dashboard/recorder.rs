@@ -43,5 +43,7 @@ pub(crate) async fn record(admin: Arc<Admin>) {
             meter(&admin).record(history);
             *newest = Some(at);
         }
+        // A loop that is always late would otherwise count as stalled.
+        tokio::task::yield_now().await;
     }
 }

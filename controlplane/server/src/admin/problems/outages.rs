@@ -102,6 +102,8 @@ impl Outages {
                     }
                 }
                 slot.send_if_modified(|before| std::mem::replace(before, all) != *before);
+                // A loop that is always late would otherwise count as stalled.
+                tokio::task::yield_now().await;
             }
         });
         Self { found, _task: task }
