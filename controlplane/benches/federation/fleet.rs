@@ -6,8 +6,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::Sub;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use portolan_federation::certs;
@@ -16,6 +16,7 @@ use portolan_topology::topology::Topology;
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::process::{Child, Command};
+use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -24,6 +25,10 @@ use crate::clients::{SERVICES_PER_CLIENT, Server};
 
 pub(crate) const ZONES: usize = 3;
 pub(crate) const PODS: usize = 10;
+
+/// Runs the proxies between clusters. On the thread of thousands of busy clients, they would partition the federation.
+static NETWORK: LazyLock<Runtime> =
+    LazyLock::new(|| Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap());
 
 pub(crate) fn zone(cluster: usize, zone: usize) -> String {
     format!("r{cluster}-{}", ["a", "b", "c"][zone % ZONES])
@@ -60,14 +65,14 @@ impl Fleet {
                 .to_owned();
         let mut addresses = Vec::new();
         for n in 0..services.len() {
-            let listener = TokioNet.listen((Ipv4Addr::LOCALHOST, 0).into()).await.unwrap();
+            let listener = NETWORK.spawn(TokioNet.listen((Ipv4Addr::LOCALHOST, 0).into())).await.unwrap().unwrap();
             addresses.push(listener.local_addr().unwrap());
             let plane = format!("{{address: '{}', voter: {}}}", addresses[n], n == 0);
             let zones = [0, 1, 2].map(|it| zone(n, it)).join(", ");
             writeln!(text, "  - {{name: r{n}, zones: [{zones}], clusters: [{{name: c{n}, controlPlane: {plane}}}]}}")
                 .unwrap();
             peers.push(watch::Sender::new(None));
-            proxies.spawn(proxy(listener, peers[n].subscribe(), wan.clone()));
+            proxies.spawn_on(proxy(listener, peers[n].subscribe(), wan.clone()), NETWORK.handle());
         }
         if services.len() > 1 {
             text.push_str("  failover: {r0: [{region: r1, weight: 1}]}\n");
@@ -129,8 +134,12 @@ impl Fleet {
         command.env("RUST_LOG", "error,openraft=off,portolan_federation::coordinator=info").env("NO_COLOR", "1");
         let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         let (mut log, (report, failed)) = (BufReader::new(child.stderr.take().unwrap()).lines(), watch::channel(None));
+        let alarms = Arc::<AtomicU64>::default();
+        let counted = alarms.clone();
         tokio::spawn(async move {
             while let Ok(Some(line)) = log.next_line().await {
+                let is_alarm = line.contains("state=Failed") || line.contains("is stalled");
+                counted.fetch_add(is_alarm.into(), Ordering::Relaxed);
                 if line.contains("state=Failed") {
                     report.send_replace(Some(Instant::now()));
                 } else if !line.contains("INFO") {
@@ -146,7 +155,7 @@ impl Fleet {
         };
         self.peers[cluster].send_replace(Some(address("peers")));
         let (xds, admin, wan) = (address("xds-plaintext"), address("admin"), self.wan.clone());
-        Plane { cluster, xds, admin, failed, child, threads: HashMap::new(), wan }
+        Plane { cluster, xds, admin, failed, alarms, child, threads: HashMap::new(), wan }
     }
 
     pub(crate) async fn start_all(&self) -> Vec<Plane> {
@@ -184,6 +193,8 @@ pub(crate) struct Plane {
     pub(crate) admin: SocketAddr,
     /// When it last logged that another cluster has failed.
     pub(crate) failed: watch::Receiver<Option<Instant>>,
+    /// How often it has logged a failed cluster or a stalled stage.
+    pub(crate) alarms: Arc<AtomicU64>,
     pub(crate) child: Child,
     /// CPU nanoseconds by thread, including threads that have ended.
     threads: HashMap<PathBuf, u64>,

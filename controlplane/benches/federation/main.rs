@@ -130,6 +130,7 @@ impl Row {
             (Self::Pod, 5000, "wan_kb") => Some(5.0),
             // The chart's 512 MiB.
             (Self::Limit, 4000, "memory_mb") => Some(536.87),
+            (Self::Limit, _, "false_alarms") => Some(0.0),
             (Self::Churn, 858, "growth_ratio") => Some(1.1),
             _ => None,
         }

@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::fmt::Write;
 use std::ops::Range;
 use std::path::Path;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -126,20 +127,22 @@ async fn limit(fleet: Fleet, size: usize) -> Figures {
     const HALF: u32 = 300;
     let fails_over_to_c1 = |held: &Held| held.clusters.iter().find(|it| *it != "c0").is_some_and(|it| it == "c1");
     let mut planes = fleet.start_all().await;
-    let mut others = Vec::new();
-    for plane in &planes[1..] {
-        others.push(watch(plane, size, 2, 10.0).await);
-    }
     let server = Server { services_per_client: (ZONES * size / CLIENTS).max(1), ..planes[0].server() };
     let clients = Clients::connect(server, 0..size, ZONES, 10.0).await;
     clients.all("the failover target", fails_over_to_c1).await;
+    let alarms = |planes: &[Plane]| planes.iter().map(|plane| plane.alarms.load(Ordering::Relaxed)).sum::<u64>();
+    // A cluster that starts late has been down.
+    let (at_start, mut others) = (alarms(&planes), Vec::new());
+    for plane in &planes[1..] {
+        others.push(watch(plane, size, 2, 10.0).await);
+    }
     let cpu = per_second(&mut planes, HALF).await[0].cpu_ms / 10.0;
-    let before = planes[0].memory_mb();
+    let (before, false_alarms) = (planes[0].memory_mb(), (alarms(&planes) - at_start) as f64);
     drop((others.remove(0), planes.remove(1)));
     clients.all("the next region", |held| !fails_over_to_c1(held)).await;
     per_second(&mut planes, HALF).await;
     let memory = planes.iter().map(Plane::memory_mb).fold(0.0, f64::max);
-    vec![("cpu_percent", cpu), ("memory_before_mb", before), ("memory_mb", memory)]
+    vec![("cpu_percent", cpu), ("memory_before_mb", before), ("memory_mb", memory), ("false_alarms", false_alarms)]
 }
 
 /// Replaces one pod and adds or removes another, so that both the endpoint list and the gossiped state change.
@@ -249,7 +252,7 @@ async fn what_if(fleet: Fleet, size: usize) -> Figures {
 
 async fn steady(fleet: Fleet, size: usize, rate: f64) -> Figures {
     let mut planes = fleet.start_all().await;
-    // Starting everything at once starves the heartbeats on two cores, and the row would measure the false failovers.
+    // Starting everything at once starves the baseline's heartbeats, and the row would measure its false failovers.
     let mut clients = Vec::new();
     for cluster in 0..planes.len() {
         per_second(&mut planes, 8).await;
