@@ -4,18 +4,22 @@ use bytes::Bytes;
 use jiff::Timestamp;
 use portolan_federation::exchange::{Entries, Exchange};
 use portolan_federation::remote_state::Remote;
-use portolan_topology::names::{ClusterName, Locality, ServiceId};
+use portolan_topology::names::{ClusterName, Locality, NodeName, ServiceId};
 use portolan_topology::view::Liveness;
 use serde::{Deserialize, Serialize};
 
 /// The topic in the exchange. Its keys are positions in the list, so that one change resends one incident.
 const TOPIC: &str = "incidents";
+/// The topic of stalls, by replica. It is separate because the task that lists the other incidents may be stalled too.
+const STALLS: &str = "stalls";
 /// The most incidents that a cluster gossips, and the longest message in characters.
 pub const MAX_INCIDENTS: usize = 10;
 const MAX_MESSAGE: usize = 300;
 
 /// The kind of a cluster that does not know its own endpoints.
 pub const SOURCE_STALE: &str = "source_stale";
+/// The kind of a replica whose pipeline makes no progress.
+pub const STALLED: &str = "stalled";
 /// The kind of a name whose calls suddenly fail.
 pub const ERRORS_RISING: &str = "errors_rising";
 
@@ -56,7 +60,8 @@ impl Incident {
 
     /// Whether calls to `service` may fail in `locality` because of it.
     pub(crate) fn affects(&self, service: &ServiceId, locality: &Locality) -> bool {
-        let is_there = self.cluster == locality.cluster && [SOURCE_STALE, ERRORS_RISING].contains(&&*self.kind);
+        let is_there =
+            self.cluster == locality.cluster && [STALLED, SOURCE_STALE, ERRORS_RISING].contains(&&*self.kind);
         (is_there || self.is_at(locality)) && self.service.as_ref().is_none_or(|it| it == service)
     }
 }
@@ -68,11 +73,27 @@ pub fn gossip(exchange: &Exchange, incidents: &[Incident]) {
     exchange.gossip(TOPIC, incidents.iter().take(MAX_INCIDENTS).enumerate().filter_map(record).collect());
 }
 
+/// Replaces the stall of this replica, `node`, and gossips it with those of the cluster's other replicas.
+pub fn gossip_stall(exchange: &Exchange, node: &NodeName, stall: Option<&Incident>) {
+    let record = stall.and_then(|it| Some((node.to_string(), Bytes::from(serde_json::to_vec(it).ok()?))));
+    exchange.share(STALLS, record.clone().into_iter().collect());
+    let shared = exchange.shared().borrow().clone();
+    let others = shared.topic(STALLS).flat_map(|(_, entries)| entries.iter());
+    exchange.gossip(STALLS, others.map(|(key, record)| (key.clone(), record.clone())).chain(record).collect());
+}
+
+/// The stalls of the other replicas of this `cluster`.
+pub fn of_replicas(exchange: &Exchange, cluster: &ClusterName) -> Vec<Incident> {
+    let shared = exchange.shared().borrow().clone();
+    shared.topic(STALLS).flat_map(|(_, entries)| read(cluster, entries)).collect()
+}
+
 /// The incidents of the other clusters. Those of a silent one are left out, because they may have ended.
 pub fn elsewhere(exchange: &Exchange, remote: &Remote) -> Vec<Incident> {
     let records = exchange.records().borrow().clone();
     let is_heard = |name| remote.clusters.get(name).is_some_and(|it| it.liveness == Liveness::Fresh);
-    records.topic(TOPIC).filter(|(name, _)| is_heard(*name)).flat_map(|(name, entries)| read(name, entries)).collect()
+    let all = records.topic(STALLS).chain(records.topic(TOPIC));
+    all.filter(|(name, _)| is_heard(*name)).flat_map(|(name, entries)| read(name, entries)).collect()
 }
 
 /// A cluster speaks only for itself, and its text is shown in terminals.
@@ -87,9 +108,14 @@ fn read(cluster: &ClusterName, entries: &Entries) -> impl Iterator<Item = Incide
 
 /// For each other cluster whose endpoints are not known to be current, why a prediction about it may be wrong.
 pub fn doubts(exchange: &Exchange, remote: &Remote) -> impl Iterator<Item = (ClusterName, String)> + use<> {
-    elsewhere(exchange, remote).into_iter().filter(|it| it.kind == SOURCE_STALE).map(|Incident { cluster, .. }| {
-        let doubt = format!("{cluster} cannot read its source, so its last known endpoints count, and may be gone");
-        (cluster, doubt)
+    elsewhere(exchange, remote).into_iter().filter_map(|Incident { cluster, kind, .. }| {
+        let cause = match kind.as_str() {
+            SOURCE_STALE => "cannot read its source",
+            STALLED => "has a stalled replica",
+            _ => return None,
+        };
+        let doubt = format!("{cluster} {cause}, so its last known endpoints count, and may be gone");
+        Some((cluster, doubt))
     })
 }
 

@@ -23,7 +23,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::common::wait::until;
-use crate::common::{AdsClient, LIMIT, Site, get, start};
+use crate::common::{AdsClient, LIMIT, Site, get, get_json, start};
 
 /// The timeout of polling. It includes the time after which `/livez` reports a stall.
 const POLL_LIMIT: Duration = LIMIT.saturating_mul(2);
@@ -95,7 +95,7 @@ async fn run_panics_after_a_failure_and_returns_after_a_shutdown() {
 }
 
 #[test]
-fn heartbeats_go_on_while_clients_and_planning_occupy_their_threads() {
+fn a_replica_whose_threads_are_blocked_keeps_its_heartbeats_and_reports_the_stall() {
     let threads = |count| Builder::new_multi_thread().worker_threads(count).enable_all().build().unwrap();
     let (peer, busy, federation) = (threads(2), threads(1), threads(2));
     let mut site = peer.block_on(Site::new());
@@ -113,8 +113,8 @@ fn heartbeats_go_on_while_clients_and_planning_occupy_their_threads() {
 
     let (_release, released) = mpsc::channel::<()>();
     busy.spawn(async move { released.recv().unwrap_err() });
-    // A cluster is suspect after 2 s of silence.
-    peer.block_on(async { tokio::time::sleep(Duration::from_secs(4)).await });
+    let incidents = async || get_json(&west, "/api/v1/status").await["incidents"].to_string();
+    peer.block_on(until(POLL_LIMIT, "the peer names the stall", async || incidents().await.contains("every thread")));
     peer.block_on(until(LIMIT, "both still hear each other", are_fresh));
 }
 
@@ -250,7 +250,7 @@ async fn only_a_stalled_stage_fails_liveness() {
         }
     });
 
-    // In all three sites west-a never starts, and its port accepts connections without answering.
+    // In the first two sites west-a never starts, and its port accepts connections without answering.
     let mut disk_site = Site::new().await;
     disk_site.write("east-a", &[("e1", "127.10.0.1", true)]);
     let disk = Arc::new(FaultyDisk::default());
@@ -276,7 +276,7 @@ async fn only_a_stalled_stage_fails_liveness() {
     // The catalog cannot replace an answer while a reader holds it.
     let mut site = Site::new().await;
     site.write("east-a", &[("e1", "127.10.0.1", true)]);
-    let stalled = site.start("east-a").await;
+    let (stalled, west) = (site.start("east-a").await, site.start("west-a").await);
     let locality = serde_json::json!({"region": "east", "zone": "e1", "cluster": "east-a"});
     let (service, locality) = ("a.shop".parse().unwrap(), serde_json::from_value(locality).unwrap());
     let query = Query { service, port: PortRef::First, scope: NameScope::Federation, client: locality };
@@ -289,6 +289,10 @@ async fn only_a_stalled_stage_fails_liveness() {
     let livez = async || get(stalled.addresses().metrics, "/livez").await;
     let stall = "stalled: catalog has made no progress for ";
     until(POLL_LIMIT, "/livez fails", async || matches!(livez().await, (503, text) if text.contains(stall))).await;
+    let incidents = async || get_json(&west, "/api/v1/status").await["incidents"].to_string();
+    until(LIMIT, "the other cluster names the stall", async || incidents().await.contains("catalog")).await;
+    let assumptions = get_json(&west, "/api/v1/what-if?lose=region=west").await["assumptions"].to_string();
+    assert!(assumptions.contains("east-a has a stalled replica"), "{assumptions}");
 
     for healthy in [&hung_disk, &no_api_server] {
         assert_eq!(get(healthy.addresses().metrics, "/livez").await, (200, "ok\n".to_owned()));
@@ -296,7 +300,8 @@ async fn only_a_stalled_stage_fails_liveness() {
     serves_a_change(&disk_site, &mut client, "127.10.0.3").await;
     drop((catalog_blocks, disk_hangs));
     until(POLL_LIMIT, "the stall ends", async || livez().await.0 == 200).await;
-    for running in [stalled, hung_disk, no_api_server] {
+    until(LIMIT, "the other cluster hears that", async || !incidents().await.contains("stalled")).await;
+    for running in [stalled, west, hung_disk, no_api_server] {
         timeout(LIMIT, running.run_until(async {})).await.unwrap().unwrap();
     }
 }

@@ -67,6 +67,8 @@ pub struct Context {
     pub overrides: Vec<LocalOverride>,
     /// The incidents of all clusters.
     pub incidents: Vec<Incident>,
+    /// The clusters in which some replica may not report the names that its clients call.
+    pub not_upgraded: Vec<ClusterName>,
 }
 
 /// Why a prediction failed.
@@ -183,7 +185,7 @@ fn predict(
     }
     cases.iter_mut().zip(totals).for_each(|(case, totals)| finish(case, totals));
     let mut assumptions = assumptions(inputs, question);
-    assumptions.extend(mix::assumptions(&present));
+    assumptions.extend(mix::assumptions(inputs, &context.not_upgraded));
     if legs.backends().next().is_some() {
         assumptions.push("Other clusters have the same routes as this one.".to_owned());
     }

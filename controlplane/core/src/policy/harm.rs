@@ -43,7 +43,7 @@ impl PolicyService {
     pub fn what_if_context(&self) -> Context {
         let local = self.catalog.with_inputs(|inputs| inputs.local.clone());
         let exported = self.exports.borrow().of(&local);
-        Context { exported, overrides: self.overrides.list(), incidents: Vec::new() }
+        Context { exported, overrides: self.overrides.list(), ..Context::default() }
     }
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use jiff::{SignedDuration, Timestamp};
 use portolan_core::incidents::{self, Incident, MAX_INCIDENTS, SOURCE_STALE};
 use portolan_federation::clock;
+use portolan_federation::remote_state::Remote;
 use portolan_topology::estimate::PathState;
 use portolan_topology::names::ClusterName;
 use portolan_xds::resources::name::ResourceName;
@@ -68,9 +69,14 @@ fn is_avoided(PathShown { status, .. }: &PathShown) -> bool {
 impl Admin {
     /// The incidents of this cluster, without a limit, and those that the others gossip.
     pub(super) fn all_incidents(&self) -> Vec<Incident> {
-        let others =
-            self.catalog.with_inputs(|inputs| incidents::elsewhere(self.federation.exchange(), &inputs.remote));
+        let others = self.catalog.with_inputs(|inputs| self.incidents_elsewhere(&inputs.remote));
         [self.own_incidents(group_by_service), others].concat()
+    }
+
+    /// Those that other replicas and clusters report.
+    pub(super) fn incidents_elsewhere(&self, remote: &Remote) -> Vec<Incident> {
+        let exchange = self.federation.exchange();
+        [incidents::of_replicas(exchange, &self.cluster), incidents::elsewhere(exchange, remote)].concat()
     }
 
     /// Most severe first.

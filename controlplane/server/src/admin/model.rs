@@ -129,7 +129,8 @@ pub struct Extension {
     /// What an operator must fix, errors first. Only `status` has them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<Problem>,
-    /// The most severe incidents of each other cluster that is fresh. Only `status` has them.
+    /// The most severe incidents of each other cluster that is fresh, and the stalls of this cluster's other replicas.
+    /// Only `status` has them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub incidents: Vec<Incident>,
     /// The Drains that are in effect, and the restorations in progress. Only `status` has them.

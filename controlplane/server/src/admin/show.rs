@@ -56,7 +56,7 @@ impl Admin {
         let inputs = self.catalog.snapshot();
         let mut extension = Extension { tunnels: self.federation.tunnels(), ..self.extension(&inputs) };
         extension.problems = self.problems(&inputs, &extension.overrides);
-        extension.incidents = portolan_core::incidents::elsewhere(self.federation.exchange(), &inputs.remote);
+        extension.incidents = self.incidents_elsewhere(&inputs.remote);
         extension.drains = self.policy.current_drains();
         extension.rollouts = self.policy.rollouts().into_iter().map(|(_, shown)| shown).collect();
         let policy_status = self.federation.policy().standing().borrow().clone();

@@ -15,6 +15,7 @@ use portolan_core::catalog::what_if::{Context, Error, Question};
 use portolan_core::incidents;
 use portolan_core::policy::Refusal;
 use portolan_core::policy::refusal::Class;
+use portolan_federation::fleet::INCIDENTS;
 use portolan_federation::simulation::spawn_blocking;
 use portolan_topology::document::MAX_BYTES;
 use portolan_topology::topology::FullTopology;
@@ -107,7 +108,9 @@ impl Admin {
             (policy, notes) = self.policy.preview(file, text, &topology)?;
             question.policy = Some(Arc::new(policy));
         }
-        let context = Context { incidents: self.all_incidents(), ..self.policy.what_if_context() };
+        // The releases that gossip no incidents report no names either.
+        let not_upgraded = self.federation.fleet().borrow().lacking(INCIDENTS);
+        let context = Context { incidents: self.all_incidents(), not_upgraded, ..self.policy.what_if_context() };
         let mut prediction = self.catalog.what_if(&question, &context, || cancel.is_cancelled()).map_err(refusal)?;
         let doubts = self.catalog.with_inputs(|inputs| incidents::doubts(self.federation.exchange(), &inputs.remote));
         prediction.assumptions.extend(notes.into_iter().chain(doubts.map(|(_, doubt)| format!("Cluster {doubt}."))));

@@ -13,7 +13,7 @@ use futures::future::BoxFuture;
 use portolan_core::catalog::LiveCatalog;
 use portolan_core::overrides::Overrides;
 use portolan_core::readiness::Readiness;
-use portolan_core::tasks::Tasks;
+use portolan_core::tasks::{self, Tasks};
 use portolan_federation::Federation;
 use portolan_federation::disk::Disk;
 use portolan_federation::net::Net;
@@ -74,6 +74,7 @@ pub struct Running {
     shutdown: CancellationToken,
     servers: Vec<AbortOnDropHandle<()>>,
     controllers: Option<Controllers>,
+    _stall_reports: AbortOnDropHandle<()>,
 }
 
 impl Running {
@@ -243,7 +244,10 @@ async fn start_stages(
     let addresses = listeners.addresses(pipeline.federation.peer_addr());
     let servers = servers::start(listeners, &pipeline, &credentials, &options.admin, started, &shutdown).await?;
     let controllers = pipeline.start_controllers(&mut kube_rng);
-    Ok(Running { addresses, pipeline, publishing, shutdown, servers, controllers })
+    let reports = pipeline.liveness().report(pipeline.cluster.clone(), pipeline.node.clone(), Handle::current());
+    let _entered = options.federation_runtime.as_ref().map(Handle::enter);
+    let _stall_reports = tasks::spawn("stall reports", reports);
+    Ok(Running { addresses, pipeline, publishing, shutdown, servers, controllers, _stall_reports })
 }
 
 /// Awaits `future`, whose tasks, sockets and timers then belong to `runtime`.

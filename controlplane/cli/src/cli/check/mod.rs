@@ -255,7 +255,10 @@ impl Report {
                 self.findings.extend(plane::evaluate(&status, topology));
                 self.add_new(plane::federation(&extension));
                 self.add_new(extension.problems.into_iter().map(plane::problem).collect());
-                self.add_new(extension.incidents.iter().map(|it| plane::incident(it, self.all_clusters)).collect());
+                let incidents = extension.incidents.iter();
+                let incidents =
+                    incidents.map(|it| plane::incident(it, self.all_clusters || it.cluster == status.cluster));
+                self.add_new(incidents.collect());
                 // Older versions have neither this route nor the hardening settings.
                 if let Ok(security) = at.read("/api/v1/security").await {
                     self.add_new(hardening::of_control_plane(&security));

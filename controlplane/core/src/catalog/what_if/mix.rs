@@ -9,6 +9,7 @@ use portolan_topology::view::Liveness;
 use crate::catalog::call::Leg;
 use crate::catalog::call::legs::Legs;
 use crate::catalog::call::names::{CalledName, ZoneRates};
+use crate::catalog::model::Inputs;
 use crate::catalog::planner::Planner;
 use crate::catalog::served::{NameScope, PortRef};
 
@@ -72,16 +73,12 @@ impl<'a> Mix<'a> {
     }
 }
 
-/// An assumption for each other cluster that has calls, and gives the names of none.
-pub(super) fn assumptions(planner: &Planner) -> impl Iterator<Item = String> {
-    let inputs = &planner.inputs;
-    let calling = inputs.others().filter(|it| it.liveness != Liveness::Failed && !it.demand.is_empty());
-    let unnamed = calling.filter(|cluster| {
-        let mut findings = cluster.demand.keys().flat_map(|(id, _)| planner.findings.current(inputs, id));
-        !findings.any(|(name, findings)| *name == cluster.name && !findings.names.is_empty())
-    });
-    let effect = "its calls take the worst port, and those to Pods' names are missing";
-    unnamed.map(move |it| format!("Cluster {} does not report the names that it calls; {effect}.", it.name))
+/// An assumption for each cluster that is `not_upgraded` and may have calls.
+pub(super) fn assumptions(inputs: &Inputs, not_upgraded: &[ClusterName]) -> impl Iterator<Item = String> {
+    let live = inputs.others().filter(|it| it.liveness != Liveness::Failed).map(|it| &it.name);
+    let unnamed = [&inputs.cluster].into_iter().chain(live).filter(|it| not_upgraded.contains(it));
+    let effect = "their calls take the worst port, and those to Pods' names are missing";
+    unnamed.map(move |it| format!("Cluster {it} may have replicas of 0.1.2 or earlier; {effect}."))
 }
 
 /// Adds this cluster's calls to canaries without endpoints, which clients do not report. They follow from the calls to the

@@ -166,7 +166,11 @@ impl<'a> Service<'a> {
         let &PodCalls { ref source, pod, rate, .. } = calls;
         let ends =
             contains(&change.lose, source) && (change.lost_demand == LostDemand::Ends || self.is_exempt(&change.lose));
-        let is_down = contains(&change.lose, pod) || placed.ready.iter().any(|(at, ready)| at == pod && *ready == 0);
+        // Another cluster's endpoints are unknown if it does not export the service.
+        let zones = || placed.ready.iter().filter(|(at, _)| at.cluster == pod.cluster);
+        let is_known = pod.cluster == *self.cluster || zones().next().is_some();
+        let is_ready = zones().any(|(at, ready)| *ready > 0 && (at == pod || pod.zone.is_none()));
+        let is_down = contains(&change.lose, pod) || (is_known && !is_ready);
         let is_served = !is_down && self.prepared.policy.allows(source, pod);
         (!ends).then(|| Calls {
             scope: NameScope::Cluster,

@@ -217,7 +217,7 @@ fn demand_is_unserved_where_its_boundary_has_nothing_left() {
 fn local_drains_and_private_endpoints_apply_to_their_own_cluster() {
     let world = world(None);
     let local = LocalOverride { cluster: cluster("west-a"), spec: drain("e1", &[]), expires_in_seconds: 60 };
-    let context = Context { exported: world.inputs.local.clone(), overrides: vec![local], incidents: Vec::new() };
+    let context = Context { exported: world.inputs.local.clone(), overrides: vec![local], ..Context::default() };
     assert_eq!(loads(&only(ask_in(&world, &lose(&["zone=w1"]), &context))), [100.0, 200.0, 0.0]);
 
     let private = Context { exported: Arc::new(LocalServices { synced: true, ..Default::default() }), ..context };
@@ -440,10 +440,14 @@ fn calls_to_a_pod_count_for_a_chosen_port_and_for_an_unknown_one() {
 }
 
 #[test]
-fn a_cluster_that_reports_no_names_is_an_assumption() {
-    let is_named =
-        |world| ask(&world, &lose(&[])).unwrap().assumptions.iter().any(|it| it.contains("west-a does not report"));
-    assert!(is_named(world(None)) && !is_named(with_names_from_the_west(world(None))));
+fn a_cluster_with_an_older_replica_is_an_assumption_although_another_reports_names() {
+    let world = with_names_from_the_west(world(None));
+    for name in ["east-a", "west-a"] {
+        let context = Context { not_upgraded: vec![cluster(name)], ..Context::default() };
+        let mut assumptions = ask_in(&world, &lose(&[]), &context).unwrap().assumptions;
+        assumptions.retain(|it| it.contains("0.1.2"));
+        assert!(matches!(&assumptions[..], [only] if only.contains(name)), "{assumptions:?}");
+    }
 }
 
 #[test]
@@ -455,6 +459,15 @@ fn calls_to_a_pod_do_not_move() {
     assert_eq!((after(lose(&["zone=e1"])).unserved, after(lose(&["zone=e2"])).unserved), (7.0, 0.0));
     assert_eq!(after(Question { drain: scopes(&["zone=e1"]), ..lose(&[]) }).outcome, Outcome::NotDrained);
     assert_eq!(after(Question { lost_demand: LostDemand::Ends, ..lose(&["region=east"]) }).outcome, Outcome::Ok);
+}
+
+#[test]
+fn calls_to_a_pod_are_unserved_once_all_pods_of_its_zone_are_deleted() {
+    let mut world = world(None);
+    let findings = Findings { names: vec![calls_to_pod(Some(80), "e1/east-a")], ..Findings::default() };
+    world.core.set_findings(vec![(cluster("east-a"), service(SERVICE), findings)], world.now);
+    world.local(SERVICE, &[("e2", &["10.0.0.3:80"])]);
+    assert_eq!(only(ask(&world, &lose(&[]))).after.unserved, 7.0);
 }
 
 #[test]
