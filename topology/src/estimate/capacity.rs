@@ -191,6 +191,11 @@ impl Capacity {
             || self.learned.as_ref().is_some_and(|learned| UNPROVEN * self.load() >= learned.per_endpoint)
     }
 
+    /// Whether its load is above its best recent success rate, beyond chance.
+    pub(super) fn exceeds_best(&self) -> bool {
+        self.load() - (self.load() / self.measured.weight.0).sqrt() > self.measured.best.0
+    }
+
     pub(super) fn forget(&mut self) {
         (self.estimate, self.learned) = (None, None);
     }

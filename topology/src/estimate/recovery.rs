@@ -49,7 +49,7 @@ pub(super) struct Avoided {
     least: f64,
     /// Its share between tests: none, or one at which it does well.
     floor: f64,
-    /// When it is tested next.
+    /// When it is tested next, or when its present step began.
     pub(super) due: Duration,
     generation: Generation,
     /// Whether a share above `floor` has overloaded its destination.
@@ -133,7 +133,7 @@ pub(super) struct Recovery<'a> {
     pub(super) avoided: usize,
     /// Whether some path carries calls that limits have moved there.
     pub(super) is_rescued: bool,
-    /// Whether another path in use fails most calls, or fails some and has them only because nothing else can take them.
+    /// Whether another path in use fails most calls, or fails some and has them only because of limits.
     pub(super) elsewhere_fails: bool,
     /// Whether the test of another failing path has just begun.
     pub(super) other_is_tested: bool,
@@ -249,7 +249,7 @@ impl Recovery<'_> {
             }
             (None, _) if self.other_is_tested && avoided.is_failing() && !self.elsewhere_fails => return false,
             (None, _) if self.is_due(&avoided) && !is_draining => {
-                avoided.step = Some((self.next_share(&avoided, 0.0), path.run.calls));
+                (avoided.step, avoided.due) = (Some((self.next_share(&avoided, 0.0), path.run.calls)), now);
                 avoided.generation = self.scope.generation(self.to);
                 path.reach.forget_calls();
                 path.callers.hold_open_calls();
@@ -257,14 +257,15 @@ impl Recovery<'_> {
             (Some(_), Some(Finding::Healthy)) if avoided.is_unconfirmed() => {
                 return release(path, now);
             }
-            (Some(_), _) if measured < dwell => return false,
+            // A shift restarts the run again and again, so that does not show how long the step has lasted.
+            (Some(_), _) if now < avoided.due + dwell => return false,
             // The limit no longer holds anything back.
             (Some((cap, _)), Some(Finding::Healthy)) if cap >= 1.0 || path.share < 0.9 * cap => {
                 return release(path, now);
             }
             (Some((cap, _)), Some(Finding::Healthy)) => {
                 let added = cap - std::mem::replace(&mut avoided.floor, cap);
-                avoided.step = Some((self.next_share(&avoided, added), path.run.calls));
+                (avoided.step, avoided.due) = (Some((self.next_share(&avoided, added), path.run.calls)), now);
                 path.callers.hold_open_calls();
             }
             // Nothing would be sent there anyway, or nobody calls.

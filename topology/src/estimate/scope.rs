@@ -107,6 +107,11 @@ impl Scope<'_> {
         })
     }
 
+    /// Whether these `calls` queue at a `destination` that has not lately served its present load. One that merely hangs has.
+    pub(super) fn has_collapsed(&self, destination: &Locality, calls: Counts) -> bool {
+        self.capacities.get(destination).is_some_and(Capacity::exceeds_best) && self.are_queued(destination, calls)
+    }
+
     /// Whether `destination` has been overloaded before.
     pub(super) fn is_learned(&self, destination: &Locality) -> bool {
         self.capacities.get(destination).is_some_and(Capacity::is_learned)

@@ -112,12 +112,7 @@ impl Shift {
             if let Some(path) = field.paths.get_mut(to).filter(|_| *may_return) {
                 // Without its limit, it might get all the calls that other paths have lost.
                 let room = field.scope.room(to, 1.0).map(|room| path.share + room / field.rate);
-                match path
-                    .avoided
-                    .as_mut()
-                    .zip(room)
-                    .filter(|(_, room)| path.share_without_limits == 0.0 && *room < 1.0)
-                {
+                match path.avoided.as_mut().zip(room).filter(|(_, room)| *room < 1.0) {
                     Some((avoided, room)) => {
                         avoided.hold(room);
                         avoided.due = now;

@@ -134,10 +134,10 @@ impl Shift {
         if !is_clear || (self.steps > 0 && here.level(Signal::Errors) < 0.5 && receivers.iter().any(is_full)) {
             return None;
         }
-        // Once every call fails, the successes no longer show how many calls may stay.
-        let is_overload = signal == Signal::Errors
-            && !here.fails_altogether()
-            && self.overloaded.iter().any(|to| field.scope.is_unproven(to));
+        // Leaving an overloaded origin entirely would only move the overload, even if every call fails in its queue.
+        let is_over =
+            |to| field.scope.is_unproven(to) && (!here.fails_altogether() || field.scope.has_collapsed(to, here));
+        let is_overload = signal == Signal::Errors && self.overloaded.iter().any(is_over);
         // A long queue fails calls until it has drained.
         if !is_overload && !self.overloaded.is_empty() && self.has_helped() && now < origins[0].run.since + LASTING {
             return None;

@@ -258,7 +258,10 @@ impl Paths {
                 rate: self.rate,
                 avoided: avoided.len(),
                 elsewhere_fails: self.paths.iter().any(|(other, path)| {
-                    let is_refuge = path.is_forced() && path.avoided.as_ref().is_some_and(|it| !it.overloaded);
+                    let is_refuge = match &path.avoided {
+                        Some(avoided) => path.is_forced() && !avoided.overloaded,
+                        None => path.displaced() > P.after_tie.0 && path.suspect.is_some(),
+                    };
                     let most = if is_refuge { scope.service.level(Signal::Errors) + 2.0 * P.error_gap } else { 0.5 };
                     other != to
                         && path.share > P.after_tie.0

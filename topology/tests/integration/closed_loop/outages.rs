@@ -80,3 +80,30 @@ fn pooled_evidence_moves_quiet_services_only_in_an_outage() {
         });
     }
 }
+
+/// Its load is new and its calls queue, as in an overload. But it has served them all.
+#[test]
+fn a_zone_that_hangs_just_after_it_took_over_is_left_in_one_step() {
+    each_seed(|seed| {
+        let mut run = warm(seed);
+        run.world.zones[0].fault = failing(1.0);
+        run.run(10.0).world.zones[1].fault.hung = 1.0;
+        expect!(run, run.run(12.0).success(46.0..52.0), >= 0.95);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_zone_that_collapses_under_a_surge_does_not_take_the_next_one_with_it() {
+    each_seed(|seed| {
+        let mut world = World::new(&[&[6, 6]], &[], seed).with_capacity(100.0);
+        world.queue = 2.0;
+        let mut run = Run::new(world.with_callers(0, 1, 400.0).with_callers(1, 1, 100.0)).for_outages();
+        run.run(40.0).world.callers[0].rate = 800.0;
+        run.run(60.0);
+        let next = run.log.iter().map(|moment| moment.utilization[1]).fold(0.0, f64::max);
+        expect!(run, next, < 1.0);
+        expect!(run, run.success(60.0..100.0), >= 0.95);
+        Ok(())
+    });
+}

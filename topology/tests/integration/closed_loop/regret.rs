@@ -16,8 +16,8 @@ use super::world::{DT, World};
 struct Failures {
     calls: f64,
     failed: f64,
-    /// By zone: the steps in which most of its calls failed, while zones that work had room for them.
-    outages: BTreeMap<usize, Vec<u64>>,
+    /// By zone: the steps in which most of its calls failed while zones that work had room for them, with their failure ratios.
+    outages: BTreeMap<usize, Vec<(u64, f64)>>,
 }
 
 impl Failures {
@@ -27,7 +27,7 @@ impl Failures {
             let (calls, failed) = callers.fold((0.0, 0.0), |sum, it| (sum.0 + it.rate, sum.1 + it.failures()));
             (self.calls, self.failed) = (self.calls + calls, self.failed + failed);
             if calls >= 25.0 && failed > calls / 2.0 && spare_room(world, zone) >= failed {
-                self.outages.entry(zone).or_default().push(step);
+                self.outages.entry(zone).or_default().push((step, failed / calls));
             }
         }
     }
@@ -36,10 +36,16 @@ impl Failures {
         self.failed / self.calls
     }
 
+    /// Keeps only the outages that the default acts on.
+    fn of_nearly_every_call(mut self) -> Self {
+        self.outages.values_mut().for_each(|steps| steps.retain(|(_, ratio)| *ratio > 0.9));
+        self
+    }
+
     /// Its seconds, its zone and its start. Only two good seconds in a row end an outage.
     fn longest_outage(&self) -> (f64, usize, f64) {
         let all = self.outages.iter().flat_map(|(zone, steps)| {
-            steps.chunk_by(|a, b| (b - a) as f64 * DT <= 2.0).map(|steps| (steps.len(), *zone, steps[0]))
+            steps.chunk_by(|a, b| (b.0 - a.0) as f64 * DT <= 2.0).map(|steps| (steps.len(), *zone, steps[0].0))
         });
         let (steps, zone, first) = all.max().unwrap_or_default();
         (steps as f64 * DT, zone, first as f64 * DT)
@@ -141,6 +147,13 @@ fn no_earlier_finding_prolongs_an_outage() {
     }
 }
 
+/// The own zone heals, and is held below its share while shifts go on among the others.
+#[test]
+fn a_held_path_gets_more_calls_while_the_others_fail() {
+    let regret = Regret::of(961);
+    assert!(regret.on < regret.off / 5.0, "{}", story(961));
+}
+
 /// Prints the figures. Returns the harmed seeds, those with an outage of over 10 s, and the benefit.
 fn figures(mut all: Vec<(u64, Regret)>) -> (Vec<u64>, Vec<(u64, f64)>, f64) {
     let gain = |of: fn(&Regret) -> f64| all.iter().map(|(_, it)| it.off - of(it)).sum::<f64>();
@@ -171,10 +184,11 @@ fn regret() {
     assert!(benefit >= 0.75 || count < 100, "the benefit is {benefit}");
 }
 
-/// The default leaves partial faults alone, so only its harm is bounded.
+/// The default leaves partial faults alone, so they count only for its harm.
 #[test]
 fn harm_of_the_default() {
-    let all = for_seeds(|seed| Regret::with(seed, &with(seed, Run::for_outages).0));
-    let (count, (harmed, ..)) = (all.len(), figures(all));
+    let all = for_seeds(|seed| Regret::with(seed, &with(seed, Run::for_outages).0.of_nearly_every_call()));
+    let (count, (harmed, long, _)) = (all.len(), figures(all));
+    assert!(100 * long.len() <= count, "{long:?}");
     assert!(100 * harmed.len() <= count, "{harmed:?}");
 }
