@@ -348,6 +348,7 @@ pub async fn start_with(
         stop: stop.clone(),
         fleet: watch::Sender::default(),
         supervisor: Supervisor::default(),
+        progress: Default::default(),
     });
     let released = || policy::Rights::Released(topology.clone(), options.topology);
     let rights = options.full_topology.map_or_else(released, policy::Rights::Full);
@@ -420,7 +421,7 @@ pub async fn start_with(
         copy,
         follow_rng,
     );
-    let (supervisor, progress) = (&shared.supervisor, outputs.progress.clone());
+    let (supervisor, progress) = (&shared.supervisor, shared.progress.clone());
     let tasks = vec![
         supervisor.spawn_fallible("Raft member", policy.clone().panicked()),
         supervisor.spawn("policy catch-up", catch_up),

@@ -115,6 +115,8 @@ fn a_replica_whose_threads_are_blocked_keeps_its_heartbeats_and_reports_the_stal
     busy.spawn(async move { released.recv().unwrap_err() });
     let incidents = async || get_json(&west, "/api/v1/status").await["incidents"].to_string();
     peer.block_on(until(POLL_LIMIT, "the peer names the stall", async || incidents().await.contains("every thread")));
+    let assumptions = peer.block_on(get_json(&west, "/api/v1/what-if?lose=region=west"))["assumptions"].to_string();
+    assert!(assumptions.contains("east-a has a stalled replica"), "{assumptions}");
     peer.block_on(until(LIMIT, "both still hear each other", are_fresh));
 }
 
@@ -289,10 +291,12 @@ async fn only_a_stalled_stage_fails_liveness() {
     let livez = async || get(stalled.addresses().metrics, "/livez").await;
     let stall = "stalled: catalog has made no progress for ";
     until(POLL_LIMIT, "/livez fails", async || matches!(livez().await, (503, text) if text.contains(stall))).await;
-    let incidents = async || get_json(&west, "/api/v1/status").await["incidents"].to_string();
-    until(LIMIT, "the other cluster names the stall", async || incidents().await.contains("catalog")).await;
-    let assumptions = get_json(&west, "/api/v1/what-if?lose=region=west").await["assumptions"].to_string();
-    assert!(assumptions.contains("east-a has a stalled replica"), "{assumptions}");
+    // The first news from the west blocks the coordinator too, which then cannot gossip the stall.
+    let seems_well = async || {
+        let status = get_json(&west, "/api/v1/status").await;
+        status["clusters"][1]["state"] == "fresh" && !status["incidents"].to_string().contains("stalled")
+    };
+    until(LIMIT, "the other cluster sees trouble", async || !seems_well().await).await;
 
     for healthy in [&hung_disk, &no_api_server] {
         assert_eq!(get(healthy.addresses().metrics, "/livez").await, (200, "ok\n".to_owned()));
@@ -300,7 +304,7 @@ async fn only_a_stalled_stage_fails_liveness() {
     serves_a_change(&disk_site, &mut client, "127.10.0.3").await;
     drop((catalog_blocks, disk_hangs));
     until(POLL_LIMIT, "the stall ends", async || livez().await.0 == 200).await;
-    until(LIMIT, "the other cluster hears that", async || !incidents().await.contains("stalled")).await;
+    until(LIMIT, "the other cluster hears that", seems_well).await;
     for running in [stalled, west, hung_disk, no_api_server] {
         timeout(LIMIT, running.run_until(async {})).await.unwrap().unwrap();
     }

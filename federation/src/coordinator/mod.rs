@@ -46,7 +46,7 @@ use crate::nodes::frames::Needs;
 use crate::nodes::{Election, Leadership, ReplicaEvent};
 use crate::peers::{PeerEvent, Remembered, Shared};
 use crate::store::Records;
-use crate::supervisor::{Progress, joined};
+use crate::supervisor::joined;
 use crate::{proto, tracked};
 use followers::Followers;
 use state::{Builds, Detector, Merger, Publication, Role, Saved, Writes};
@@ -107,8 +107,6 @@ pub(crate) struct Outputs {
     pub(crate) needs: watch::Sender<Arc<Needs>>,
     /// Turns true once, see [`crate::Federation::caught_up`].
     pub(crate) caught_up: watch::Sender<bool>,
-    /// When the loop of [`Coordinator::run`] last completed an iteration.
-    pub(crate) progress: Progress,
 }
 
 /// Connects the state machines to each other, the network and the disk.
@@ -198,7 +196,7 @@ impl Coordinator {
         election.mark_changed();
         let mut snapshot_at: Option<Instant> = None;
         loop {
-            self.outputs.progress.record();
+            self.shared.progress.record();
             if !self.merger.has_changed() && !self.lists.has_changed() {
                 snapshot_at = None;
                 self.check_caught_up();

@@ -175,6 +175,7 @@ pub(super) fn unconnected(
         stop: CancellationToken::new(),
         fleet: watch::Sender::default(),
         supervisor: Supervisor::default(),
+        progress: Default::default(),
     });
     let (coordinator, remote) =
         Coordinator::new(shared, Arc::new(TokioNet), Records::new(Arc::new(disk)), memory, rng)?;

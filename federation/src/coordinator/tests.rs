@@ -84,7 +84,6 @@ struct Replica {
     shared: Arc<Shared>,
     remote: watch::Receiver<Arc<Remote>>,
     nodes: mpsc::Sender<ReplicaEvent>,
-    progress: Progress,
     tasks: Vec<AbortOnDropHandle<()>>,
 }
 
@@ -172,6 +171,7 @@ impl Simulation {
             stop: CancellationToken::new(),
             fleet: watch::Sender::default(),
             supervisor: Supervisor::default(),
+            progress: Default::default(),
         });
         let (records, rng) = (Records::new(Arc::new(setup.disk.clone())), StdRng::seed_from_u64(self.rng.random()));
         let (coordinator, remote) = Coordinator::new(shared.clone(), Arc::new(TokioNet), records, memory, rng).unwrap();
@@ -180,9 +180,8 @@ impl Simulation {
         let mut gossip = GossipContext::new(shared.clone(), messages);
         gossip.0.first_release = setup.released;
         let inputs = Inputs { commands, peers, gossip, nodes, election: watch::channel(election).1 };
-        let progress = coordinator.outputs.progress.clone();
         let tasks = vec![shared.supervisor.spawn("coordinator", coordinator.run(inputs))];
-        Replica { shared, remote: remote.subscribe().snapshots(), nodes: replica_events, progress, tasks }
+        Replica { shared, remote: remote.subscribe().snapshots(), nodes: replica_events, tasks }
     }
 
     /// Starts or restarts a cluster's publisher.
@@ -239,7 +238,7 @@ impl Simulation {
             for (cluster, replica) in &self.running {
                 let lagging = self.clusters.keys().find(|other| replica.lagging_since(other).is_some());
                 assert_eq!(lagging, None, "{context}: false alarm at {cluster} after {:?}", start.elapsed());
-                assert!(replica.progress.stalled_for() <= LOOK, "{context}: {cluster} has stalled");
+                assert!(replica.shared.progress.stalled_for() <= LOOK, "{context}: {cluster} has stalled");
             }
             if start.elapsed() >= time {
                 return;

@@ -347,6 +347,7 @@ mod tests {
             stop: CancellationToken::new(),
             fleet: watch::Sender::default(),
             supervisor: Supervisor::default(),
+            progress: Default::default(),
         });
         let (net, mut dialled) = mpsc::unbounded_channel();
         let (net, needs) = (Arc::new(Unreachable(net)), watch::channel(Arc::default()).1);

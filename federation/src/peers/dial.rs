@@ -158,6 +158,9 @@ impl Dial {
     }
 
     async fn gossip(&self, channel: Channel) -> Status {
+        if let Some(stall) = self.shared.stall() {
+            return stall;
+        }
         let (out, outgoing) = mpsc::channel(FRAMES);
         let _ = out.try_send(self.shared.hello(&self.cluster));
         let mut client = PeerClient::new(channel).max_decoding_message_size(GOSSIP_FRAME);

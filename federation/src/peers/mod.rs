@@ -33,13 +33,15 @@ use crate::fleet::Fleet;
 use crate::identity::IdentityError;
 use crate::proto;
 use crate::replicas::Replicas;
-use crate::supervisor::Supervisor;
+use crate::supervisor::{Progress, Supervisor};
 use crate::tls::{PeerIdentity, Refusal, Refusals};
 
 /// The heartbeat interval of each side of a gossip stream.
 pub(crate) const HEARTBEAT: Duration = Duration::from_millis(500);
 /// A stream that is silent for this long is considered dead, whatever its TCP state.
 pub(crate) const SILENCE: Duration = Duration::from_secs(2);
+/// A coordinator that makes no progress for this long is stalled, and not merely short of CPU.
+const STALLED_AFTER: Duration = Duration::from_secs(30);
 
 /// An event from a peer stream.
 #[derive(Debug, Clone, PartialEq)]
@@ -72,6 +74,8 @@ pub(crate) struct Shared {
     /// Each cluster's build and lag. Only the coordinator writes it.
     pub(crate) fleet: watch::Sender<Arc<Fleet>>,
     pub(crate) supervisor: Supervisor,
+    /// When the coordinator's loop last completed an iteration.
+    pub(crate) progress: Progress,
 }
 
 /// Looks up the newest publisher of a cluster that is remembered here.
@@ -84,6 +88,11 @@ impl Shared {
 
     pub(crate) fn frame(&self, frame: proto::gossip_frame::Frame) -> proto::GossipFrame {
         proto::GossipFrame { sender: Some(self.sender()), frame: Some(frame) }
+    }
+
+    /// Why no gossip stream may run. A stalled coordinator publishes nothing, so any frame would pass old state off as fresh.
+    fn stall(&self) -> Option<tonic::Status> {
+        (self.progress.stalled_for() >= STALLED_AFTER).then(|| tonic::Status::unavailable("the publisher is stalled"))
     }
 
     fn hello(&self, to: &ClusterName) -> proto::GossipFrame {

@@ -42,6 +42,7 @@ impl proto::peer_server::Peer for PeerService {
         request: Request<Streaming<proto::GossipFrame>>,
     ) -> Result<Response<Self::GossipStream>, Status> {
         let peer = identity(&request)?;
+        self.shared.stall().map_or(Ok(()), Err)?;
         let mut frames = request.into_inner();
         let (out, outgoing) = mpsc::channel(FRAMES);
         let shared = self.shared.clone();

@@ -55,7 +55,10 @@ pub(super) async fn run(
                 Ok(Err(status)) => return status,
                 Err(_) => return Status::deadline_exceeded(format!("no heartbeat received for {SILENCE:?}")),
             },
-            _ = heartbeat.tick() => shared.heartbeat(cluster),
+            _ = heartbeat.tick() => match shared.stall() {
+                Some(stall) => return stall,
+                None => shared.heartbeat(cluster),
+            },
             () = shared.stop.cancelled() => return Status::unavailable("shutting down"),
             () = shared.replicas.stepped_down() => return Status::unavailable("this replica is no longer the publisher"),
             Some(message) = link.messages.recv() => {

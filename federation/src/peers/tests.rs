@@ -55,6 +55,7 @@ fn shared(
         stop: CancellationToken::new(),
         fleet: watch::Sender::default(),
         supervisor: Supervisor::default(),
+        progress: Default::default(),
     })
 }
 
