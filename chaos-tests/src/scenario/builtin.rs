@@ -55,9 +55,9 @@ pub(crate) const GROUPS: &[(&str, &[Builtin])] = &[
         "not-found-everywhere", "bad-release", "database-blips", "lookup-job", "tenant-quota"
     ]),
     ("capacity", builtin![
-        "scale-down", "scale-up", "zone-warms-up", "uneven-zones", "small-failover", "pods-deleted", "orca-saturated",
-        "capacity-partly-declared", "users-move", "shared-neighbor", "restart-while-spilling", "demand-step",
-        "surge-with-retries", "three-regions-spill", "all-regions-busy", "what-if"
+        "scale-down", "scale-up", "zone-warms-up", "uneven-zones", "zone-collapses", "small-failover", "pods-deleted",
+        "orca-saturated", "capacity-partly-declared", "users-move", "shared-neighbor", "restart-while-spilling",
+        "demand-step", "surge-with-retries", "three-regions-spill", "all-regions-busy", "what-if"
     ]),
     ("drain", builtin![
         "drain-region", "drained-late-clients", "drain-under-route", "drain-cluster-local", "drain-open-stream"
