@@ -62,6 +62,13 @@ fn group<K: Ord>(paths: Group<'_>, key: fn(&PathShown) -> K) -> Vec<Group<'_>> {
     groups.into_values().collect()
 }
 
+pub(super) fn is_incident(PathShown { status, .. }: &PathShown) -> bool {
+    match status.state {
+        PathState::Suspect => status.for_ms >= LASTING_MS,
+        state => matches!(state, PathState::Degraded | PathState::Unreachable),
+    }
+}
+
 fn is_avoided(PathShown { status, .. }: &PathShown) -> bool {
     status.enforced && status.state != PathState::Suspect
 }
@@ -85,10 +92,7 @@ impl Admin {
         let is_silent = source.silent_since.is_some_and(|since| clock::now().duration_since(since) >= SILENCE);
         let stale = is_silent.then(|| format!("{} is unreachable, so its endpoints may be outdated", source.source));
         let problems = self.wrong_clock().into_iter().chain(self.outages.problems()).collect();
-        let paths = paths.iter().filter(|PathShown { status, .. }| match status.state {
-            PathState::Suspect => status.for_ms >= LASTING_MS,
-            state => matches!(state, PathState::Degraded | PathState::Unreachable),
-        });
+        let paths = paths.iter().filter(|it| is_incident(it));
         let now = self.policy.now();
         let missing = self.gateways.borrow().missing_backends();
         let missing = missing.iter().map(|message| Incident::new(self.cluster.clone(), BACKEND_MISSING, message, now));

@@ -54,12 +54,14 @@ pub(super) fn incident(incident: &Incident, fails: bool) -> Finding {
     if fails { Finding::bad("incident", seen, next) } else { Finding::warning("incident", seen, next) }
 }
 
-/// Warns of overloaded clusters, and of those whose incidents are unknown.
+/// Warns of overloaded clusters, unhealthy paths, and clusters whose incidents are unknown.
 pub(super) fn federation(extension: &Extension) -> Vec<Finding> {
     let overload = |seen| Finding::warning("capacity", seen, "add pods there; portolan explain shows who calls them");
     let unknown = |seen| Finding::warning("incident", seen, "run portolan check against each of them");
+    let path = |seen| Finding::warning("path", seen, "portolan status names the services and the evidence");
     words::status::overloads(extension)
         .map(overload)
+        .chain(words::status::unhealthy_destinations(extension).map(path))
         .chain(words::status::blind_spots(extension).map(unknown))
         .collect()
 }
@@ -175,4 +177,25 @@ pub(super) fn topology_warning(what: &'static str, warning: &str) -> Finding {
 
 fn first_line(text: &str) -> &str {
     text.lines().next().unwrap_or(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_unhealthy_path_of_this_cluster_is_a_warning_unless_it_is_brief_or_recovering() {
+        let zone = json!({"region": "east", "zone": "e1", "cluster": "east-a"});
+        let cases = [("unreachable", 0, 1), ("suspect", 9000, 1), ("suspect", 900, 0), ("recovering", 9000, 0)];
+        for (state, for_ms, warnings) in cases {
+            let path = json!({
+                "service": "a.shop", "port": 80, "scope": "federation", "source": zone, "destination": zone, "state": state,
+                "evidence": {"kind": "noConnection"}, "forMs": for_ms, "shareBefore": 1, "share": 0, "enforced": true,
+            });
+            let extension = serde_json::from_value(json!({"paths": [path, path]})).unwrap();
+            assert_eq!(federation(&extension).len(), warnings, "{state} for {for_ms} ms");
+        }
+    }
 }

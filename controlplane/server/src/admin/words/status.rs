@@ -9,6 +9,7 @@ use portolan_topology::names::ClusterName;
 use portolan_topology::view::Liveness;
 
 use super::{age, not_fresh};
+use crate::admin::incidents::is_incident;
 use crate::admin::model::{CurrentDrain, Extension, Incident, PathShown, Problem, RolloutShown, Severity, Status};
 use crate::admin::problems::{CERTIFICATE_REJECTED, ERRORS_RISING, NO_ENDPOINTS};
 
@@ -120,6 +121,12 @@ fn problem(Problem { kind, severity, message, fix }: &Problem) -> String {
         Severity::Warning => "WARNING",
     };
     format!("{severity} {kind}: {message}. Fix: {fix}")
+}
+
+/// One sentence for each destination of this cluster's unhealthy paths. It has no figures, so all replicas give the same.
+pub fn unhealthy_destinations(extension: &Extension) -> impl Iterator<Item = String> {
+    let destinations = extension.paths.iter().filter(|it| is_incident(it)).map(|it| &it.status.destination);
+    BTreeSet::from_iter(destinations).into_iter().map(|to| format!("calls to {to} have failed or been slow"))
 }
 
 fn path_notes(Extension { paths, .. }: &Extension, wide: bool) -> Vec<Note> {
