@@ -67,7 +67,7 @@ pub(super) async fn run<L>(
     terminal: &Terminal,
 ) -> anyhow::Result<usize> {
     let folder = folder()?;
-    let (mut passed, mut failed) = (0, 0);
+    let (mut passed, mut failed) = (0, Vec::new());
     for (index, check) in checks.into_iter().enumerate() {
         let own = folder.path().join(index.to_string());
         std::fs::create_dir_all(&own).context("cannot create the check's directory")?;
@@ -81,15 +81,17 @@ pub(super) async fn run<L>(
                 terminal.say(&format!("{} {}  {took}", terminal.tone("✓", Tone::Good), check.name));
             }
             Err(error) => {
-                failed += 1;
+                failed.push(format!("failed: {}: {error:#}", check.name));
                 let why = format!("{error:#}{}", logs(&own)).replace('\n', "\n  ");
                 terminal.say(&format!("{} {}  {took}\n  {why}", terminal.tone("✗", Tone::Bad), check.name));
             }
         }
         remove(&own);
     }
-    terminal.say(&format!("{passed} passed, {failed} failed"));
-    Ok(failed)
+    // The logs may have pushed a failure out of view.
+    failed.iter().filter_map(|failure| failure.lines().next()).for_each(|line| terminal.say(line));
+    terminal.say(&format!("{passed} passed, {} failed", failed.len()));
+    Ok(failed.len())
 }
 
 /// The last lines of every log under `folder`. They are the only evidence when a check times out.
