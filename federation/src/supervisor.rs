@@ -84,6 +84,10 @@ pub(crate) fn joined<T>(child: Result<T, JoinError>) -> Option<T> {
     child.map_err(|error| error.try_into_panic().map(|panic| resume_unwind(panic))).ok()
 }
 
+/// A loop that makes no progress for this long is stalled, and not merely short of CPU.
+#[doc(hidden)]
+pub const STALLED_AFTER: Duration = Duration::from_secs(30);
+
 /// When a loop last completed an iteration. The loop needs a timer, so that being idle does not look like a stall. Clones
 /// share the time.
 #[derive(Debug, Clone)]

@@ -33,15 +33,13 @@ use crate::fleet::Fleet;
 use crate::identity::IdentityError;
 use crate::proto;
 use crate::replicas::Replicas;
-use crate::supervisor::{Progress, Supervisor};
+use crate::supervisor::{Progress, STALLED_AFTER, Supervisor};
 use crate::tls::{PeerIdentity, Refusal, Refusals};
 
 /// The heartbeat interval of each side of a gossip stream.
 pub(crate) const HEARTBEAT: Duration = Duration::from_millis(500);
 /// A stream that is silent for this long is considered dead, whatever its TCP state.
 pub(crate) const SILENCE: Duration = Duration::from_secs(2);
-/// A coordinator that makes no progress for this long is stalled, and not merely short of CPU.
-const STALLED_AFTER: Duration = Duration::from_secs(30);
 
 /// An event from a peer stream.
 #[derive(Debug, Clone, PartialEq)]

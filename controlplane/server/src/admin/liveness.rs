@@ -7,12 +7,11 @@ use std::time::Duration;
 use portolan_core::incidents::{self, Incident, STALLED};
 use portolan_core::tasks::Tasks;
 use portolan_federation::Federation;
+use portolan_federation::supervisor::STALLED_AFTER;
 use portolan_topology::names::{ClusterName, NodeName};
 use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
 
-/// A stage that makes no progress for this long is stalled. A healthy one takes milliseconds per step.
-const STALLED_AFTER: Duration = Duration::from_secs(30);
 const REPORT_EVERY: Duration = Duration::from_secs(2);
 
 /// Finds stalled stages without taking any of their locks.
