@@ -31,9 +31,14 @@ pub(super) struct Symptom {
 impl Symptom {
     /// The strength with which `calls` have this symptom, rather than being as usual.
     pub(super) fn shows_in(&self, calls: Counts) -> f64 {
+        self.shows_up_to(f64::INFINITY, calls)
+    }
+
+    /// The same, as if it exceeded the usual level by at most `gap`.
+    pub(super) fn shows_up_to(&self, gap: f64, calls: Counts) -> f64 {
         let Comparison { signal, reference, .. } = self.comparison;
         // The sample that raised the suspicion was probably a high one.
-        calls.favors(signal, reference, reference + 0.7 * self.comparison.excess())
+        calls.favors(signal, reference, reference + gap.min(0.7 * self.comparison.excess()))
     }
 
     /// Whether one bad endpoint among those `ready` would explain it. Fewer than five cannot be told from their locality.

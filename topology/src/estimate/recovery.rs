@@ -133,7 +133,8 @@ pub(super) struct Recovery<'a> {
     pub(super) avoided: usize,
     /// Whether some path carries calls that limits have moved there.
     pub(super) is_rescued: bool,
-    /// Whether another path in use fails most calls, or fails some and has them only because of limits.
+    /// Whether another path in use fails most calls, or fails some while it has them only because of limits
+    /// or this path's destination is within the proven load.
     pub(super) elsewhere_fails: bool,
     /// Whether the test of another failing path has just begun.
     pub(super) other_is_tested: bool,
@@ -186,7 +187,10 @@ impl Recovery<'_> {
         }
         // A symptom that does not show again within seconds had another cause.
         let spent = self.scope.now.saturating_sub(path.run.since).div_duration_f64(2 * LASTING).min(1.0);
-        (strength <= -P.decision * if avoided.is_unconfirmed() { 1.0 - spent } else { 1.0 }).then_some(Finding::Healthy)
+        // Outside a test, no further steps would correct a lucky sample.
+        let healthy = if avoided.cap() == 0.0 { P.verdict } else { P.decision };
+        let healthy = if avoided.is_unconfirmed() { P.decision * (1.0 - spent) } else { healthy };
+        (strength <= -healthy).then_some(Finding::Healthy)
     }
 
     /// Acts on the path's calls. Returns whether they have shown the capacity of its destination.

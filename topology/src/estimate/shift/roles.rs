@@ -41,9 +41,9 @@ impl Shift {
         self.origins.retain(|to, _| has_left || is_called(&field.paths[to]));
     }
 
-    /// Whether paths whose limits have risen take all the calls of origins that fail most of them.
+    /// Whether paths whose limits have risen take all the calls of origins that fail.
     pub(super) fn has_left(&self, paths: &PathMap) -> bool {
-        self.kept(paths) == 0.0 && self.symptom.calls.mostly_fail()
+        self.kept(paths) == 0.0 && (self.signal() == Signal::Errors || self.symptom.calls.mostly_fail())
     }
 
     /// Whether the receiver `to` has the symptom too. The receivers in one region pool their calls.
@@ -69,6 +69,13 @@ impl Shift {
     pub(in crate::estimate) fn has_lead(&self, paths: &PathMap, now: Duration) -> bool {
         let origins = self.origins(paths);
         self.sampled.keys().any(|to| lead(&origins, &paths[to], self.signal(), now) >= P.hint / 2.0)
+    }
+
+    /// Whether the origin `to` has done better than the others since the trial began. One step is too short to show that.
+    pub(in crate::estimate) fn is_spared(&self, to: &Locality, paths: &PathMap) -> bool {
+        let calls = |to: &Locality| paths[to].history.since(self.trial_began);
+        let others: Counts = self.origins.keys().filter(|it| *it != to).map(calls).sum();
+        others.at_best().against(calls(to).at_worst(), self.signal()).is_worse(P.decision)
     }
 
     /// Caps a receiver that is as bad as the origins.
@@ -147,7 +154,7 @@ impl Shift {
         let strength = own.at_worst().favors(signal, level, worse.max(usual + 0.7 * (left_at - usual)));
         let is_better = here.at_best().against(own.at_worst(), signal).is_worse(P.verdict);
         let still = if signal == Signal::Errors { left_at.min(usual + WORST_GAP) } else { left_at };
-        let is_healed = left_at == 0.0 || own.favors(signal, usual, still) <= -P.decision;
+        let is_healed = left_at == 0.0 || own.favors(signal, usual, still) <= -P.verdict;
         let spares = own.level(Signal::Errors) < 0.5 && is_paying(&self.origins(field.paths), &[path]);
         if !self.is_tied() && own.mostly_fail() {
             return Some(false);

@@ -4,6 +4,7 @@ use super::{Field, Shift};
 use crate::estimate::counts::{Comparison, Counts, Signal};
 use crate::estimate::parameters::P;
 use crate::estimate::path::{Path, Suspect};
+use crate::estimate::recovery::WORST_GAP;
 use crate::estimate::sides::newest_spans;
 use crate::flat_map::FlatMap;
 
@@ -15,8 +16,10 @@ impl Shift {
         // Slow calls come in bursts, so fewer of them are not enough.
         let Comparison { level, reference, .. } = self.symptom.comparison;
         let usual = (P.latency_ratio * reference + P.latency_gap).max(level / 5.0);
+        // Calls that have moved must not return to errors that are only below their peak.
+        let is_strict = self.signal() == Signal::Errors && self.steps > 0 && self.overloaded.is_empty();
         let shows_none = |calls: Counts, strength: f64| {
-            self.symptom.shows_in(calls) <= -strength
+            self.symptom.shows_up_to(if is_strict { WORST_GAP } else { f64::INFINITY }, calls) <= -strength
                 && (self.signal() == Signal::Errors || calls.level(Signal::Latency) <= usual)
         };
         let is_burst = self.recurs(field.paths, now) && self.overloaded.is_empty();

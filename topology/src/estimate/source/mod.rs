@@ -249,6 +249,7 @@ impl Paths {
             let all: f64 = others().map(|(_, path)| path.share).sum();
             let others = || others().filter(|(_, path)| path.avoided.is_none() || 2.0 * free < all);
             let usually: Counts = others().map(|(other, path)| path.usual(scope.prior(other))).sum();
+            let has_room = !scope.is_beyond_proof(to);
             let recovery = Recovery {
                 to,
                 scope,
@@ -258,11 +259,12 @@ impl Paths {
                 rate: self.rate,
                 avoided: avoided.len(),
                 elsewhere_fails: self.paths.iter().any(|(other, path)| {
-                    let is_refuge = match &path.avoided {
+                    let any_errors_count = match &path.avoided {
                         Some(avoided) => path.is_forced() && !avoided.overloaded,
-                        None => path.displaced() > P.after_tie.0 && path.suspect.is_some(),
+                        None => path.suspect.is_some() && (has_room || path.displaced() > P.after_tie.0),
                     };
-                    let most = if is_refuge { scope.service.level(Signal::Errors) + 2.0 * P.error_gap } else { 0.5 };
+                    let most =
+                        if any_errors_count { scope.service.level(Signal::Errors) + 2.0 * P.error_gap } else { 0.5 };
                     other != to
                         && path.share > P.after_tie.0
                         && path.callers.latest(scope.now).level(Signal::Errors) > most

@@ -177,6 +177,7 @@ impl Paths {
         } else {
             shift.has_recurred(&self.paths, now)
         };
+        let spared = Vec::from_iter(shift.origins.keys().filter(|to| shift.is_spared(to, &self.paths)));
         let ties = shift.sampled.iter().map(|(to, sampled)| (to, &sampled.since));
         for (to, since) in shift.origins.iter().chain(ties) {
             let Some(path) = self.paths.get_mut(to).filter(|path| path.avoided.is_none()) else { continue };
@@ -197,7 +198,7 @@ impl Paths {
             } else {
                 !is_origin || shift.overloaded.is_empty()
             };
-            match end == End::Left || (relieved && is_held) {
+            match (end == End::Left && !spared.contains(&to)) || (relieved && is_held) {
                 true => path.avoid(avoided, scope.hold_down(), now),
                 false => path.start_over(now),
             }

@@ -223,18 +223,34 @@ fn stalls_of_the_rescuing_region_do_not_restore_a_failing_one() {
     }
 }
 
-/// The stalls look like an overload, because the region has never carried so many calls.
+/// From second 10, one failover region fails 30% of its calls. The other stalls for 3 s so many seconds `later`, and again
+/// after 10 s. The stalls look like an overload, because it has never carried so many calls.
+fn with_two_stalls(seed: u64, later: f64) -> Run {
+    let mut run = lagging(failed_over(seed).with_callers(0, 2, 25.0));
+    run.run(10.0).world.links.insert((0, 1), Fault { errors: 0.3, ..Fault::default() });
+    for pause in [later, 7.0] {
+        run.run(pause).world.links.insert((0, 2), Fault { delay: 3.0, ..Fault::default() });
+        run.run(3.0).world.links.remove(&(0, 2));
+    }
+    run
+}
+
 #[test]
 fn stalls_of_a_new_failover_region_keep_no_calls_in_a_failing_one() {
-    each_seed(|seed| {
-        let mut run = lagging(failed_over(seed).with_callers(0, 2, 25.0));
-        run.run(10.0).world.links.insert((0, 1), Fault { errors: 0.3, ..Fault::default() });
-        run.run(13.0);
-        for _ in 0..2 {
-            run.run(7.0).world.links.insert((0, 2), Fault { delay: 3.0, ..Fault::default() });
-            run.run(3.0).world.links.remove(&(0, 2));
-        }
+    each_seed_and(&[78, 1338], |seed| {
+        let mut run = with_two_stalls(seed, 20.0);
         expect!(run, run.run(37.0).success(48.0..80.0), >= 0.99);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_shift_that_stalls_interrupt_ends_in_both_healthy_zones() {
+    each_seed_and(&[6, 160, 569], |seed| {
+        let mut run = with_two_stalls(seed, 2.0 + (seed % 20) as f64);
+        let settled = run.time() + 20.0..run.time() + 45.0;
+        expect!(run, run.run(45.0).success(settled.clone()), >= 0.99);
+        expect!(run, run.fraction(settled, |calls| calls.by_zone[4].min(calls.by_zone[5])), >= 0.2);
         Ok(())
     });
 }

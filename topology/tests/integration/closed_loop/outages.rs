@@ -5,7 +5,7 @@ use portolan_topology::estimate::PathState;
 use super::each_seed;
 use super::faults::{DROPPED, SLOW, failing};
 use super::run::Run;
-use super::world::World;
+use super::world::{Fault, World};
 use crate::expect;
 
 fn warm(seed: u64) -> Run {
@@ -76,6 +76,22 @@ fn pooled_evidence_moves_quiet_services_only_in_an_outage() {
             Run::together(&mut runs, 20.0);
             let stayed = runs.iter().filter(|run| run.log.last().unwrap().shares[0] == 1.0).count();
             expect!(runs[0], stayed.abs_diff(stay), <= 1);
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn an_outage_of_the_other_regions_only_interrupts_a_failover() {
+    let faults = [failing(1.0), Fault { hung: 1.0, ..Fault::default() }, DROPPED];
+    for (home, away) in faults.into_iter().flat_map(|home| faults.map(|away| (home, away))) {
+        each_seed(|seed| {
+            let mut run = warm(seed);
+            run.world.links.insert((0, 0), home);
+            run.run(1.0 + (3 * seed % 10) as f64).world.links.extend([((0, 1), away), ((0, 2), away)]);
+            run.run(8.0).world.links.retain(|(_, to), _| *to == 0);
+            let end = run.time();
+            expect!(run, run.run(40.0).success(end + 10.0..end + 40.0), >= 0.98);
             Ok(())
         });
     }
