@@ -133,8 +133,8 @@ pub(super) struct Recovery<'a> {
     pub(super) avoided: usize,
     /// Whether some path carries calls that limits have moved there.
     pub(super) is_rescued: bool,
-    /// Whether another path in use fails most calls, or fails some while it has them only because of limits
-    /// or this path's destination is within the proven load.
+    /// Whether another path in use fails most calls. Fewer errors count too if limits have moved calls
+    /// there, or this path's destination is within the proven load.
     pub(super) elsewhere_fails: bool,
     /// Whether the test of another failing path has just begun.
     pub(super) other_is_tested: bool,

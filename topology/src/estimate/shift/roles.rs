@@ -71,11 +71,13 @@ impl Shift {
         self.sampled.keys().any(|to| lead(&origins, &paths[to], self.signal(), now) >= P.hint / 2.0)
     }
 
-    /// Whether the origin `to` has done better than the others since the trial began. One step is too short to show that.
+    /// Whether the origin `to` has lacked the others' errors since the trial began. One step is too short to show that.
     pub(in crate::estimate) fn is_spared(&self, to: &Locality, paths: &PathMap) -> bool {
         let calls = |to: &Locality| paths[to].history.since(self.trial_began);
         let others: Counts = self.origins.keys().filter(|it| *it != to).map(calls).sum();
-        others.at_best().against(calls(to).at_worst(), self.signal()).is_worse(P.decision)
+        self.signal() == Signal::Errors
+            && self.symptom.shows_up_to(WORST_GAP, calls(to)) < 0.0
+            && others.at_best().against(calls(to).at_worst(), Signal::Errors).is_worse(P.decision)
     }
 
     /// Caps a receiver that is as bad as the origins.

@@ -249,7 +249,7 @@ impl Paths {
             let all: f64 = others().map(|(_, path)| path.share).sum();
             let others = || others().filter(|(_, path)| path.avoided.is_none() || 2.0 * free < all);
             let usually: Counts = others().map(|(other, path)| path.usual(scope.prior(other))).sum();
-            let has_room = !scope.is_beyond_proof(to);
+            let has_room = scope.room(to, 0.0).is_some() && !scope.is_beyond_proof(to);
             let recovery = Recovery {
                 to,
                 scope,

@@ -256,6 +256,19 @@ fn a_shift_that_stalls_interrupt_ends_in_both_healthy_zones() {
 }
 
 #[test]
+fn a_zone_that_fails_less_than_its_neighbor_gets_none_of_its_calls_in_the_end() {
+    each_seed_and(&[3], |seed| {
+        let mut run = lagging(failed_over(seed).with_callers(0, 2, 25.0));
+        let zones = &mut run.run(10.0).world.zones;
+        (zones[2].fault.errors, zones[3].fault.errors) = (0.45, 0.25);
+        let left = 10.0 + left_after(run.run(60.0), 10.0, 4);
+        expect!(run, left, <= 40.0);
+        expect!(run, most_since(&run, left, 4), <= 0.2);
+        Ok(())
+    });
+}
+
+#[test]
 fn the_zone_turns_unready_while_its_calls_overload_the_next() {
     for steps in 8..48 {
         let mut run = lagging(World::standard(240.0, 0).with_callers(1, 1, 240.0).with_capacity(100.0));
