@@ -154,10 +154,10 @@ impl Recovery<'_> {
     fn hypotheses(&self, avoided: &Avoided) -> (Signal, f64, f64) {
         let gap = match avoided.evidence {
             Evidence::Latency { seconds, .. } if avoided.is_slow() => {
-                let part = if avoided.is_unconfirmed() { 0.75 } else { 1.0 };
+                let (part, speedup) = if avoided.is_unconfirmed() { (0.75, 3.0) } else { (1.0, 2.5) };
                 let bad =
                     (part * seconds).max(3.0 * self.usual_latency.min(self.elsewhere.duration()).min(seconds / 2.0));
-                return (Signal::Latency, bad / 3.0, bad);
+                return (Signal::Latency, bad / speedup, bad);
             }
             Evidence::Errors { ratio, reference } if !avoided.overloaded => (ratio - reference) / (1.0 - reference),
             _ => WORST_GAP,

@@ -121,7 +121,7 @@ fn the_zone_stays_slow_after_all_were() {
 
 #[test]
 fn calls_return_to_a_slow_zone_whose_cache_has_gone_cold() {
-    each_seed(|seed| {
+    each_seed_and(&[4], |seed| {
         let mut run = lagging(World::standard(80.0, seed));
         run.run(15.0).world.zones[0].fault.delay = 0.3;
         run.run(15.0).world.zones[0].fault.delay = 0.0;
