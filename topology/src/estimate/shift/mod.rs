@@ -150,8 +150,8 @@ impl Shift {
         let is_useful = shift.sample_avoided(field) || (can_move && shift.candidates(field).next().is_some());
         is_useful.then(|| {
             shift.follow_symptom(Counts::default(), field);
-            let others = Vec::from_iter(shift.candidates(field).cloned());
-            others.iter().for_each(|to| shift.follow_shared(&field.paths[to]));
+            // A path without a share has only the errors that an earlier shift may have brought it.
+            shift.receivers(field).iter().for_each(|to| shift.follow_shared(&field.paths[to]));
             shift.begin_trial(field);
             shift
         })
@@ -253,6 +253,11 @@ impl Shift {
             let is_near = self.signal() == Signal::Errors || P.latency_ratio * field.scope.round_trip(to) < slowness;
             is_near && !self.involves(to) && field.paths[*to].cap().is_none()
         })
+    }
+
+    /// The candidates that have calls.
+    fn receivers(&self, field: &Field<'_>) -> Vec<Locality> {
+        self.candidates(field).filter(|to| field.paths[*to].share > 0.0).cloned().collect()
     }
 
     /// The error ratio that moving a call spares it.

@@ -31,7 +31,7 @@ impl Shift {
         if !origins.iter().all(|path| path.has_reported(now)) {
             return None;
         }
-        let receivers = Vec::from_iter(self.candidates(field).filter(|to| field.paths[*to].share > 0.0).cloned());
+        let receivers = self.receivers(field);
         let (here, there) = sides(&origins, &Vec::from_iter(receivers.iter().map(|to| &*field.paths[to])));
         let latest: Counts = origins.iter().map(|path| path.callers.latest(now)).sum();
         // An overload that has only moved to the receivers is not cured.

@@ -6,7 +6,7 @@ use portolan_topology::feedback::Mode;
 use super::random::Random;
 use super::run::Run;
 use super::world::{Calls, DT, Method, World};
-use super::{each_seed, for_seeds, most_by_chance};
+use super::{each_seed, each_seed_and, for_seeds, most_by_chance};
 use crate::expect;
 
 /// When disturbances begin.
@@ -94,6 +94,26 @@ fn a_tenant_exceeds_its_quota() {
             (tenant.quota, tenant.rate) = (20.0, into.map_or(10.0, |_| 60.0 * excess));
         });
     }
+}
+
+/// A front end makes the calls of all tenants, so no caller is spared.
+#[test]
+fn a_quota_within_one_caller_keeps_calls_in_the_region() {
+    each_seed_and(&[27], |seed| {
+        let mut random = Random(!seed);
+        let (others, excess) = (random.magnitude(25.0, 500.0), random.magnitude(1.5, 6.0));
+        let tenant = others * random.magnitude(0.5, 3.0);
+        let neighbors = random.below(2);
+        let mut run = Run::new(World::standard(others, seed).with_callers(1, neighbors, others));
+        run.world.lagging = true;
+        let caller = &mut run.run(START).world.callers[0];
+        (caller.rate, caller.quota) = (others + tenant, tenant / excess / 3.0);
+        caller.methods = [tenant, others].map(|rate| Method { part: rate / caller.rate, ..Method::READ }).into();
+        run.run(180.0);
+        let left = run.fraction(START..run.time(), |calls| calls.by_zone[2..].iter().sum());
+        expect!(run, left, <= 0.02);
+        Ok(())
+    });
 }
 
 #[test]

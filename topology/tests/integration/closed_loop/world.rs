@@ -110,7 +110,7 @@ pub struct Caller {
     /// Changes its reports about the first zone.
     pub edit: fn(&mut Sample),
     pub methods: Vec<Method>,
-    /// The calls per second that each pod accepts from it.
+    /// The calls per second of its first method that each pod accepts from it.
     pub quota: f64,
     /// If it is shorter than the world's.
     pub deadline: f64,
@@ -329,17 +329,18 @@ impl World {
 
     /// The fraction of a caller's attempts that would succeed in a zone that has room.
     pub fn prospect(&self, index: usize, to: usize) -> f64 {
-        let methods = self.callers[index].methods.iter();
-        methods.map(|method| method.part * self.fate(index, method, to, 1.0, 0.0).expected()).sum()
+        let methods = self.callers[index].methods.iter().enumerate();
+        methods.map(|(at, method)| method.part * self.fate(index, at, to, 1.0, 0.0).expected()).sum()
     }
 
-    fn fate(&self, index: usize, method: &Method, to: usize, share: f64, wait: f64) -> Fate {
+    fn fate(&self, index: usize, method: usize, to: usize, share: f64, wait: f64) -> Fate {
         let (zone, caller) = (&self.zones[to], &self.callers[index]);
+        let (quota, method) = (if method == 0 { caller.quota } else { f64::INFINITY }, caller.methods[method]);
         let region = self.zones[caller.zone].region;
         let mut fault = self.fault(region, to);
         fault.dropped |= zone.frozen;
         fault.errors = if zone.read_only && method.writes { 1.0 } else { fault.errors };
-        let admitted = (caller.quota * f64::from(zone.ready.max(1)) / (caller.attempts() * share)).min(1.0);
+        let admitted = (quota * f64::from(zone.ready.max(1)) / (caller.attempts() * method.part * share)).min(1.0);
         Fate {
             fault,
             latency: self.latency + method.delay + fault.delay + self.round_trips[region][zone.region] + wait,
@@ -455,8 +456,7 @@ impl World {
         step: u64,
         calls: &mut Calls,
     ) -> f64 {
-        let method = self.callers[index].methods[method];
-        let fate = self.fate(index, &method, to, share, wait);
+        let (fate, method) = (self.fate(index, method, to, share, wait), self.callers[index].methods[method]);
         let (expected, Fate { fault, latency, deadline, success }) = ((1.0 - refused) * fate.expected(), fate);
         let succeeding = method.part * share * expected;
         let round_trip = self.round_trips[self.zones[self.callers[index].zone].region][self.zones[to].region];
