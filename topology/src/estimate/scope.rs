@@ -138,7 +138,9 @@ impl Scope<'_> {
     /// The calls per second that this source may add to `destination` in one step, to spare them a symptom of this `severity`.
     pub(super) fn room(&self, destination: &Locality, severity: f64) -> Option<f64> {
         let ((weight, load), proven) = (self.load(destination)?, self.proven());
-        let most = load.max(proven) * (1.0 + severity.clamp(P.unproven_step.0, P.unproven_step.1));
+        // After demand has risen, the proof lags behind what endpoints serve. They may be at their limit, so only half counts.
+        let served = self.capacities.values().map(Capacity::served).fold(0.0, f64::max);
+        let most = load.max(proven).max(served / 2.0) * (1.0 + severity.clamp(P.unproven_step.0, P.unproven_step.1));
         (proven > 0.0).then(|| (most - load) * weight / self.movers)
     }
 

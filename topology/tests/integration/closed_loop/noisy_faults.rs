@@ -3,7 +3,7 @@
 use portolan_topology::estimate::ClientKind;
 use portolan_topology::feedback::Mode;
 
-use super::faults::{SLOW, failed_over};
+use super::faults::{SLOW, failed_over, failing};
 use super::run::Run;
 use super::world::{Cache, DT, Fault, Method, World};
 use super::{each_seed, each_seed_and};
@@ -169,6 +169,18 @@ fn a_failover_region_slows_within_seconds_of_the_first_calls() {
         run.run(40.0);
         expect!(run, left_after(&run, 6.0, 4), <= 20.0);
         expect!(run, most_since(&run, 42.0, 4), <= 0.2);
+        Ok(())
+    });
+}
+
+/// Only the earlier load is proven, but the zone's pods are serving far more.
+#[test]
+fn the_zone_fails_just_after_demand_has_risen() {
+    each_seed(|seed| {
+        let mut run = lagging(World::standard(5.0, seed));
+        run.run(30.0).world.callers[0].rate = 75.0;
+        run.run(3.0).world.zones[0].fault = failing(0.3);
+        expect!(run, run.run(40.0).success(48.0..73.0), >= 0.99);
         Ok(())
     });
 }
