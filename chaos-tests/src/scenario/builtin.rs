@@ -52,7 +52,7 @@ pub(crate) const GROUPS: &[(&str, &[Builtin])] = &[
         "quiet-services", "rescuer-stalls", "mild-fault-busy", "short-deadline"
     ]),
     ("no-move", builtin![
-        "not-found-everywhere", "bad-release", "database-blips", "lookup-job", "tenant-quota"
+        "not-found-everywhere", "bad-release", "database-blips", "lookup-job", "failing-job", "tenant-quota"
     ]),
     ("capacity", builtin![
         "scale-down", "scale-up", "zone-warms-up", "uneven-zones", "zone-collapses", "small-failover", "pods-deleted",

@@ -117,6 +117,11 @@ impl Path {
         self.avoided.as_ref().is_some_and(|avoided| avoided.is_unreachable() && avoided.cap() == 0.0)
     }
 
+    /// Whether nearly every call fails now. The newest second would not tell: it may hold only one caller's report.
+    pub(super) fn is_down(&self, now: Duration) -> bool {
+        self.callers.latest(now).fails_altogether()
+    }
+
     /// The share that limits on other paths have moved to it.
     pub(super) fn displaced(&self) -> f64 {
         (self.share - self.share_without_limits).max(0.0)

@@ -162,10 +162,11 @@ impl Paths {
     }
 
     /// Whether it moves calls from a path on which nearly all of them fail.
-    fn has_outage(&self) -> bool {
+    fn has_outage(&self, now: Duration) -> bool {
+        let is_down = |to| self.paths.get(to).is_some_and(|path| path.is_down(now));
         let mut avoided = self.paths.values().filter_map(|path| path.avoided.as_ref());
         avoided.any(|it| it.evidence.is_outage() && it.share_before > 0.0)
-            || self.shift.as_ref().is_some_and(|shift| shift.symptom.calls.mostly_fail())
+            || self.shift.as_ref().is_some_and(|it| it.symptom.calls.mostly_fail() || it.origins.keys().any(is_down))
     }
 
     /// Adds its calls to `destination`.
@@ -179,8 +180,8 @@ impl Paths {
 
     /// Takes over the served shares, and drops the limits that readiness or a change of mode makes obsolete.
     fn follow_plan(&mut self, scope: &Scope<'_>) {
-        let (Modes { unreachable, degraded, .. }, has_limits) = (scope.context.modes, self.has_limits());
-        let is_enforced = degraded == Mode::Enforce && (!scope.context.modes.outages_only || self.has_outage());
+        let (Modes { unreachable, degraded, outages_only, .. }, has_limits) = (scope.context.modes, self.has_limits());
+        let is_enforced = degraded == Mode::Enforce && (!outages_only || self.has_outage(scope.now));
         self.add(scope.used());
         self.paths.retain(|to, path| {
             let planned = scope.planned(to);

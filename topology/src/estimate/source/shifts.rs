@@ -41,7 +41,7 @@ impl Relapse {
         // The earlier sample is small, and would never show a difference by itself.
         let is_worse = recent.against(self.symptom.calls.scaled(4.0), signal).is_worse(P.suspicion)
             || (signal, self.symptom.comparison.signal) == (Signal::Errors, Signal::Latency) && self.is_futile;
-        path.history.last(1).fails_altogether()
+        path.is_down(now)
             || (recent.mostly_fail() && (self.end == End::Harmful || self.queued || scope.are_queued(to, recent)))
             || is_worse
             || (signal == Signal::Latency && self.end == End::Cured && self.count == 1)
@@ -113,9 +113,9 @@ impl Paths {
             // Gateways hide how many endpoints fail.
             let direct = scope.planned(to).filter(|planned| planned.route == Route::Direct && ejects);
             let is_enforced = !scope.context.modes.outages_only
-                || suspect.symptom.calls.fails_altogether()
-                || path.history.last(1).fails_altogether()
-                || (self.has_outage() && path.displaced() > P.after_tie.0);
+                || (suspect.symptom.seconds >= PERSISTENT && suspect.symptom.calls.fails_altogether())
+                || path.is_down(now)
+                || (self.has_outage(now) && path.displaced() > P.after_tie.0);
             // The streams that a drain leaves behind look ever slower, and leaving them would cut its ramp short.
             let is_draining =
                 scope.planned(to).is_some_and(|it| matches!(it.because, Reason::Ramping { to, .. } if to < it.share));
@@ -260,13 +260,16 @@ impl Paths {
             self.shift.as_deref().is_some_and(is_tie) || self.relapse.as_ref().is_some_and(|it| it.is_futile);
         let is_shared = is_shared && scope.used().any(|it| scope.is_in_region(&it.locality));
         let age = self.paths.values().map(|path| path.history.baseline_age()).max().unwrap_or_default();
-        let is_normal = |suspect: &Suspect| {
-            scope.now >= suspect.since + if is_shared { P.memory.min(4 * age) } else { P.memory }
-                && suspect.symptom.calls.level(Signal::Errors) < 0.5
+        let is_normal = |(symptom, since): &(Symptom, Duration)| {
+            scope.now >= *since + if is_shared { P.memory.min(4 * age) } else { P.memory }
+                && symptom.calls.level(Signal::Errors) < 0.5
         };
         for (to, path) in self.paths.iter_mut().filter(|(_, path)| path.avoided.is_none()) {
-            if let Some(suspect) = path.suspect.filter(is_normal) {
-                path.history.adopt(&suspect.symptom);
+            // A young baseline can absorb a symptom that a shift still samples for.
+            let tie = self.shift.as_ref().filter(|it| it.is_tied());
+            let origin = tie.and_then(|it| Some((it.symptom, *it.origins.get(to)?)));
+            if let Some((symptom, _)) = path.suspect.map(|it| (it.symptom, it.since)).or(origin).filter(is_normal) {
+                path.history.adopt(&symptom);
                 path.start_over(scope.now);
                 self.shift.take_if(|shift| shift.origins.contains_key(to));
             }

@@ -214,3 +214,17 @@ fn without_a_failover_target_a_region_is_left_only_if_it_fails_nearly_every_call
         });
     }
 }
+
+/// They are more than is expected of an unknown service, but soon no more than in its own first seconds.
+#[test]
+fn a_few_errors_from_the_first_call_become_normal() {
+    for (rate, errors) in [(50.0, 0.055), (400.0, 0.055), (50.0, 0.065), (400.0, 0.065)] {
+        each_seed_and(&[4], |seed| {
+            let mut run = Run::new(World::standard(rate, seed));
+            run.world.callers[0].errors = errors;
+            expect!(run, run.run(240.0).fraction(180.0..240.0, |calls| calls.by_zone[0]), == 1.0);
+            expect!(run, run.paths().len(), == 0);
+            Ok(())
+        });
+    }
+}

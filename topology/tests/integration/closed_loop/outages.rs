@@ -5,7 +5,7 @@ use portolan_topology::estimate::PathState;
 use super::each_seed;
 use super::faults::{DROPPED, SLOW, failing};
 use super::run::Run;
-use super::world::{Fault, World};
+use super::world::{DT, Fault, World};
 use crate::expect;
 
 fn warm(seed: u64) -> Run {
@@ -76,6 +76,37 @@ fn pooled_evidence_moves_quiet_services_only_in_an_outage() {
             Run::together(&mut runs, 20.0);
             let stayed = runs.iter().filter(|run| run.log.last().unwrap().shares[0] == 1.0).count();
             expect!(runs[0], stayed.abs_diff(stay), <= 1);
+            Ok(())
+        });
+    }
+}
+
+/// Its report may be the first of each second, and so for a moment the only one.
+#[test]
+fn one_caller_that_fails_every_call_is_no_outage() {
+    for rate in [20.0, 100.0, 300.0] {
+        each_seed(|seed| {
+            let mut run = Run::new(World::standard(100.0, seed).with_callers(0, 1, rate)).for_outages();
+            run.world.lagging = true;
+            run.run(30.0).world.callers[1].errors = 1.0;
+            expect!(run, run.run(120.0).fraction(30.0..150.0, |calls| calls.by_zone[0]), == 1.0);
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn a_trial_keeps_its_size_until_its_calls_are_reported() {
+    let hung = Fault { hung: 1.0, ..Fault::default() };
+    for (first, seconds, second) in [(hung, 0.0, hung), (failing(0.2), 20.0, failing(1.0)), (failing(0.2), 20.0, hung)]
+    {
+        each_seed(|seed| {
+            let mut run = warm(seed);
+            run.run((seed % 4) as f64 * DT).world.zones[0].fault = first;
+            run.run(seconds).world.zones[0].fault = second;
+            let start = run.run(10.0).log.iter().position(|it| it.shares[0] < 1.0).ok_or("no trial")?;
+            expect!(run, run.log[start + 3].shares[0], == run.log[start].shares[0]);
+            expect!(run, run.success(run.time() - 4.0..run.time()), >= 0.99);
             Ok(())
         });
     }
