@@ -9,10 +9,10 @@ use super::endpoints::Generation;
 use super::history::{PRIOR_LATENCY, prior};
 use super::model::Source;
 use super::parameters::P;
-use super::path::Path;
+use super::path::{Path, Suspect};
 use crate::flat_map::FlatMap;
 use crate::names::Locality;
-use crate::plan::PlannedLocality;
+use crate::plan::{Carries, PlannedLocality, TOLERANCE};
 
 /// The round trip that is assumed between regions that the topology does not link.
 const UNKNOWN_ROUND_TRIP: Duration = Duration::from_millis(150);
@@ -115,6 +115,28 @@ impl Scope<'_> {
     /// Whether `destination` has been overloaded before.
     pub(super) fn is_learned(&self, destination: &Locality) -> bool {
         self.capacities.get(destination).is_some_and(Capacity::is_learned)
+    }
+
+    /// Whether a symptom follows from load that the planner places by a known capacity. A shift would only compete with it.
+    /// A learned capacity does not count, because only shifts correct it.
+    pub(super) fn is_planned_load(&self, destination: &Locality, path: &Path, suspect: &Suspect) -> bool {
+        let Some(Carries::RequestsPerSecond(room)) = self.planned(destination).map(|it| it.carries) else {
+            return false;
+        };
+        let capacity = self.capacities.get(destination).filter(|it| !it.is_learned());
+        let Some((capacity, (weight, load))) = capacity.zip(self.load(destination)) else { return false };
+        let full = room * 100.0 / f64::from(self.context.policy.locality.target_utilization_percent.max(1));
+        let latest = path.callers.latest(self.now);
+        let accepted = (capacity.served() * weight).max(latest.issued - latest.failed);
+        // In a queue, latency is inversely proportional to the idle capacity.
+        let idle = |load: f64| (1.0 - load * weight / full).max(0.05);
+        let delay = path.usual(Counts::default()).without_streams() * (idle(capacity.proven()) / idle(load) - 1.0);
+        let fits = match suspect.fails() {
+            // The first reports may cover only part of a surge, and the planner waits for the others.
+            true => self.now < suspect.since + P.persistence && self.are_queued(destination, latest),
+            false => suspect.symptom.comparison.excess() <= P.latency_ratio * delay,
+        };
+        fits || accepted > room + 2.0 * TOLERANCE * full
     }
 
     /// Whether calls queue on `path` and fewer are served than arrive. A cold cache only makes them slow.

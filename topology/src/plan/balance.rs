@@ -11,7 +11,7 @@ use super::spoilt;
 use super::tiers::TierGroups;
 
 /// A destination keeps an excess of up to this much utilization: moving it would gain too little.
-pub(super) const TOLERANCE: f64 = 0.05;
+pub(crate) const TOLERANCE: f64 = 0.05;
 
 /// The tolerance fades out by this multiple of itself, so that shares do not jump at its edge.
 const FADED: f64 = 3.0;

@@ -34,6 +34,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::names::{ClusterName, Locality, RegionName, ServiceId};
 
+pub(crate) use balance::TOLERANCE;
 #[cfg(test)]
 use bugs::spoilt;
 pub use loads::{Constraint, Inflow, Load};

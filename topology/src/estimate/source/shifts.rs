@@ -121,6 +121,7 @@ impl Paths {
                 scope.planned(to).is_some_and(|it| matches!(it.because, Reason::Ramping { to, .. } if to < it.share));
             is_enforced
                 && (suspect.fails() || !is_draining)
+                && (path.is_down(now) || !scope.is_planned_load(to, path, suspect))
                 && (now >= suspect.since + EJECTION
                     || !direct.is_some_and(|it| suspect.symptom.fits_one_endpoint(it.ready)))
                 && suspect.symptom.shows_in(path.callers.latest(now)) > -P.hint

@@ -1,11 +1,12 @@
-//! Hot spots without configured capacity. A pod carries 100 calls a second.
+//! Hot spots, mostly without configured capacity. A pod carries 100 calls a second.
 
 use portolan_topology::feedback::CapacitySource;
+use portolan_topology::policy::Capacity;
 
 use super::each_seed;
 use super::faults::{SLOW, failing};
 use super::run::Run;
-use super::world::{DT, World};
+use super::world::{DT, Fault, World};
 use crate::expect;
 
 /// No zone is overloaded 15 s from now, nor in more than 2% of the next 10 minutes, and the capacity is found.
@@ -163,6 +164,51 @@ fn spilling_and_an_autoscaler_settle_together() {
             expect!(run, last_scaled, <= 1200.0);
             expect!(run, run.fraction(1200.0..1860.0, |calls| calls.by_zone[0] + calls.by_zone[1]), >= 0.99);
             expect!(run, run.success(60.0..1860.0), >= 0.99);
+            Ok(())
+        });
+    }
+}
+
+/// The first region's demand has just tripled, so its excess fills the second one.
+fn surge_beyond_configured_capacity(seed: u64) -> Run {
+    let world = World::new(&[&[10, 10], &[10, 10], &[20, 20]], &[9, 1], seed);
+    let mut run = with_queue((0..4).fold(world, |world, zone| world.with_callers(zone, 1, 450.0)), 0.1);
+    run.policy.capacity = Some(Capacity::RequestsPerSecond(100.0));
+    run.run_with(30.0 + (seed % 2) as f64 / 2.0, |run| queue_by_load(&mut run.world));
+    run.world.callers[..2].iter_mut().for_each(|caller| caller.rate *= 3.0);
+    run
+}
+
+/// Pods that serve one call at a time get slower long before they are saturated.
+fn queue_by_load(world: &mut World) {
+    world.zones.iter_mut().for_each(|zone| zone.fault.delay = 0.02 / (1.0 - zone.utilization()).max(0.1));
+}
+
+#[test]
+fn no_trial_competes_with_a_spill_by_configured_capacity() {
+    each_seed(|seed| {
+        let (mut run, mut limited) = (surge_beyond_configured_capacity(seed), 0.0);
+        run.run_with(40.0, |run| {
+            queue_by_load(&mut run.world);
+            limited += if run.feedback.limits.is_empty() { 0.0 } else { DT };
+        });
+        expect!(run, limited, == 0.0);
+        expect!(run, run.success(40.0..70.0), >= 0.999);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_fault_that_comes_with_such_a_spill_still_moves_calls() {
+    for fault in [Fault { delay: 0.6, ..SLOW }, failing(0.3)] {
+        each_seed(|seed| {
+            let mut run = surge_beyond_configured_capacity(seed);
+            run.run_with(60.0, |run| {
+                queue_by_load(&mut run.world);
+                run.world.zones[0].fault = fault;
+            });
+            let least = run.during(40.0..90.0).iter().map(|it| it.utilization[0]).fold(1.0, f64::min);
+            expect!(run, least, < 0.1);
             Ok(())
         });
     }
