@@ -20,14 +20,10 @@ use super::process::{Killed, Launch, Process};
 use super::site::{Site, place};
 use crate::backend::LISTENING;
 use crate::lifeline::FINISH;
-use crate::poll::Poller;
 use crate::scenario::{Experiment, Part, Route, Target};
-use crate::sockets;
 
 /// How long a process may take to come up, on a busy machine.
 const READY_WITHIN: Duration = Duration::from_secs(60);
-/// The interval between readiness checks of a control plane.
-const ASK_EVERY: Duration = Duration::from_millis(50);
 /// How long a scaled-down backend may take to finish its calls.
 const GRACE: Duration = Duration::from_secs(10);
 
@@ -90,11 +86,11 @@ impl Fleet {
         }
     }
 
-    /// Starts everything and waits until it is ready.
+    /// Starts everything that does not run yet, and waits until it is ready.
     pub(crate) async fn start(&mut self) -> anyhow::Result<()> {
         self.kubelet.write().context("cannot write the clusters' manifests")?;
-        let planes: Vec<usize> = (0..self.planes.len()).collect();
-        let backends: Vec<usize> = (0..self.backends.len()).collect();
+        let planes: Vec<usize> = (0..self.planes.len()).filter(|plane| self.planes[*plane].is_none()).collect();
+        let backends: Vec<usize> = (0..self.backends.len()).filter(|it| self.backends[*it].is_none()).collect();
         self.start_in_order(&planes, &backends).await
     }
 
@@ -105,7 +101,7 @@ impl Fleet {
         self.start_planes(planes)?;
         self.start_backends(&others).await?;
         self.kubelet.returned(&others).context("cannot write manifests")?;
-        self.planes_ready(planes).await?;
+        self.planes_ready(planes, READY_WITHIN).await?;
         self.start_backends(&callers).await?;
         self.kubelet.returned(&callers).context("cannot write manifests")
     }
@@ -122,19 +118,18 @@ impl Fleet {
         Ok(())
     }
 
-    async fn planes_ready(&mut self, planes: &[usize]) -> anyhow::Result<()> {
-        let poller = Poller::new(READY_WITHIN, ASK_EVERY);
-        for plane in planes {
-            let metrics = self.site.control_planes[*plane].metrics;
-            let Some(process) = &mut self.planes[*plane] else { continue };
-            while !matches!(sockets::http_status(metrics, "GET", "/readyz").await, Ok(200)) {
-                process.check()?;
-                if !poller.again().await {
-                    return Err(process.not_ready(READY_WITHIN).into());
-                }
-            }
-        }
+    /// Waits until those of `planes` that run are ready.
+    pub(crate) async fn planes_ready(&mut self, planes: &[usize], within: Duration) -> anyhow::Result<()> {
+        let running = self.planes.iter_mut().zip(&self.site.control_planes).enumerate();
+        let chosen = running.filter(|(index, _)| planes.contains(index));
+        try_join_all(chosen.filter_map(|(_, (it, site))| Some(it.as_mut()?.until_ready(site.metrics, within)))).await?;
         Ok(())
+    }
+
+    /// The process of a control plane, for a suite that starts and stops them one by one.
+    #[cfg(feature = "suites")]
+    pub(crate) fn plane(&mut self, index: usize) -> &mut Option<Process> {
+        &mut self.planes[index]
     }
 
     async fn start_backends(&mut self, backends: &[usize]) -> anyhow::Result<()> {

@@ -4,6 +4,7 @@
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
@@ -14,6 +15,8 @@ use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::time::Instant;
 
 use crate::logs::tail;
+use crate::poll::Poller;
+use crate::sockets;
 
 /// Why a process is not running.
 #[derive(Debug, thiserror::Error)]
@@ -182,6 +185,18 @@ impl Process {
             Ok(None) => Ok(()),
             Err(source) => Err(self.launch.failed(source)),
         }
+    }
+
+    /// Waits until a control plane is ready, by its `metrics` port.
+    pub(crate) async fn until_ready(&mut self, metrics: SocketAddr, within: Duration) -> Result<(), ProcessError> {
+        let poller = Poller::new(within, Duration::from_millis(50));
+        while !matches!(sockets::http_status(metrics, "GET", "/readyz").await, Ok(200)) {
+            self.check()?;
+            if !poller.again().await {
+                return Err(self.not_ready(within));
+            }
+        }
+        self.check()
     }
 
     /// The error for a process that did not become ready in time.

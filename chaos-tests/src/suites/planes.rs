@@ -12,18 +12,18 @@ use portolan_topology::names::ServiceId;
 use portolan_topology::topology::Topology;
 use serde_json::{Value, json};
 use tokio::process::Command;
+use tokio::time::Instant;
 
 use super::admin::Admin;
 use super::checks::eventually;
 use super::policies::Batch;
-use crate::poll::Poller;
 use crate::runner::addresses::Addresses;
+use crate::runner::fleet::Fleet;
+use crate::runner::load::{Clients, Load};
 use crate::runner::manifests::{self, Pod, Readiness};
 use crate::runner::portolan::Portolan;
-use crate::runner::process::Process;
-use crate::runner::{RunPaths, Site};
+use crate::runner::{RunPaths, Site, bootstrap};
 use crate::scenario::{API_VERSION, ClientGroup, Experiment, ServiceSpec};
-use crate::sockets;
 use crate::terminal::Terminal;
 
 /// The limit for anything whose duration is not under test: a start, an election, replication.
@@ -60,12 +60,12 @@ impl Lab {
 pub(super) struct Planes {
     /// One service with a backend and a client in each region. A check that needs them starts them.
     pub scenario: Arc<Experiment>,
-    pub site: Site,
+    pub site: Arc<Site>,
     pub paths: RunPaths,
     /// The build that each control plane runs from its next start.
     pub builds: Vec<Portolan>,
+    pub fleet: Fleet,
     addresses: Addresses,
-    processes: Vec<Option<Process>>,
 }
 
 impl Planes {
@@ -79,8 +79,9 @@ impl Planes {
         }
         let paths = RunPaths(lab.folder.clone());
         site.prepare(&Arc::new(topology).into(), &lab.portolan, &paths).await?;
-        let (builds, processes) = (vec![lab.portolan.clone(); count], (0..count).map(|_| None).collect());
-        Ok(Self { scenario, site, paths, builds, addresses, processes })
+        let (site, builds) = (Arc::new(site), vec![lab.portolan.clone(); count]);
+        let fleet = Fleet::new(Arc::clone(&site), Arc::clone(&scenario), lab.portolan.clone(), paths.clone(), None);
+        Ok(Self { scenario, site, paths, builds, fleet, addresses })
     }
 
     /// Starts `count` control planes and waits until all have applied a first write.
@@ -92,7 +93,7 @@ impl Planes {
     }
 
     pub(super) fn all(&self) -> Vec<usize> {
-        (0..self.processes.len()).collect()
+        (0..self.builds.len()).collect()
     }
 
     pub(super) fn name(&self, plane: usize) -> &str {
@@ -127,7 +128,7 @@ impl Planes {
                 (launch.program, launch.killed_by_pipe) = ("setpriv".into(), false);
                 launch.arguments[0] = "--pdeathsig=KILL".to_owned();
             }
-            self.processes[plane] = Some(launch.start()?);
+            *self.fleet.plane(plane) = Some(launch.start()?);
         }
         Ok(())
     }
@@ -135,21 +136,19 @@ impl Planes {
     /// Starts processes and waits until they are ready.
     pub(super) async fn start(&mut self, planes: &[usize]) -> anyhow::Result<()> {
         self.spawn(planes)?;
-        let poller = Poller::new(PATIENCE, Duration::from_millis(50));
-        for &plane in planes {
-            let metrics = self.site.control_planes[plane].metrics;
-            while !matches!(sockets::http_status(metrics, "GET", "/readyz").await, Ok(200)) {
-                self.check()?;
-                ensure!(poller.again().await, "{} is not ready after {PATIENCE:?}", self.name(plane));
-            }
-        }
-        Ok(())
+        self.fleet.planes_ready(planes, PATIENCE).await
+    }
+
+    /// Starts the client of each region.
+    pub(super) async fn load(&self) -> anyhow::Result<Load> {
+        bootstrap::write_all(&self.site, &self.paths)?;
+        Ok(Clients::connect(&self.site, &self.paths).await?.start(Instant::now()))
     }
 
     /// Sends SIGKILL to all of `planes` at once and waits until they have exited.
     pub(super) async fn kill(&mut self, planes: &[usize]) -> anyhow::Result<()> {
         self.check()?;
-        let processes = planes.iter().filter_map(|plane| self.processes[*plane].take());
+        let processes = planes.iter().filter_map(|plane| self.fleet.plane(*plane).take());
         let killed: Vec<_> = processes.map(|mut process| (process.kill(), process)).collect();
         try_join_all(killed.into_iter().map(|(at, process)| process.gone(at))).await?;
         Ok(())
@@ -158,21 +157,19 @@ impl Planes {
     /// Stops `plane` with SIGTERM, as a kubelet does.
     pub(super) async fn terminate(&mut self, plane: usize) -> anyhow::Result<()> {
         self.check()?;
-        let process = self.processes[plane].take().context("the process is not running")?;
+        let process = self.fleet.plane(plane).take().context("the process is not running")?;
         ensure!(process.terminate(PATIENCE).await?, "{} did not exit after SIGTERM", self.name(plane));
         Ok(())
     }
 
-    /// Sends a signal such as `STOP` to `planes`.
-    pub(super) async fn signal(&self, planes: &[usize], signal: &str) -> anyhow::Result<()> {
-        let ids = planes.iter().filter_map(|plane| self.processes[*plane].as_ref()?.id());
-        let ids: Vec<String> = ids.map(|id| id.to_string()).collect();
-        tool(&format!("kill -{signal} {}", ids.join(" ")), &[]).await.map(drop)
+    /// Sends SIGSTOP or SIGCONT to `planes`.
+    pub(super) fn pause(&mut self, planes: &[usize], paused: bool) -> std::io::Result<()> {
+        planes.iter().try_for_each(|plane| self.fleet.plane(*plane).iter().try_for_each(|it| it.pause(paused)))
     }
 
     /// Fails if a process has exited on its own.
     pub(super) fn check(&mut self) -> anyhow::Result<()> {
-        Ok(self.processes.iter_mut().flatten().try_for_each(Process::check)?)
+        self.fleet.check()
     }
 
     /// The Raft leader, according to `plane`.

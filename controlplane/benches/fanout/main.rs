@@ -17,6 +17,8 @@ mod client;
 mod comparison;
 mod frames;
 mod http2;
+#[path = "../common/launch.rs"]
+mod launch;
 #[path = "../common/programs.rs"]
 mod programs;
 mod reports;

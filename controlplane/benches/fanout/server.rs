@@ -1,15 +1,16 @@
 //! A real `portolan serve` process on its own core, and its resource usage.
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use portolan_federation::certs;
 use portolan_federation::tls::CredentialFiles;
-use portolan_topology::topology::Topology;
 use tempfile::TempDir;
+
+use crate::launch::{self, ANY_PORT, Process};
 
 const CLUSTER: &str = "use1-a";
 const CORE: &str = "0";
@@ -22,7 +23,6 @@ pub(crate) struct Workdir {
 
 impl Workdir {
     pub(crate) fn new(program: &Path) -> Self {
-        let folder = tempfile::tempdir().unwrap();
         let port = free_port();
         let text = format!(
             "apiVersion: portolan.dev/v1alpha1
@@ -33,15 +33,11 @@ spec:
   - {{name: us-east, zones: [a], clusters: [{{name: {CLUSTER}, controlPlane: {{address: '127.0.0.1:{port}', voter: true}}}}]}}
 "
         );
-        std::fs::write(folder.path().join("topology.yaml"), &text).unwrap();
-        std::fs::create_dir(folder.path().join("manifests")).unwrap();
-        let (topology, _) = Topology::parse("topology.yaml", &text).unwrap();
-        certs::dev(&folder.path().join("certs"), &topology, &[], jiff::Timestamp::now()).unwrap();
-        Self { program: program.to_owned(), folder }
+        Self { program: program.canonicalize().unwrap(), folder: launch::prepare(&text) }
     }
 
     pub(crate) fn manifests(&self) -> PathBuf {
-        self.folder.path().join("manifests")
+        self.folder.path().join(CLUSTER)
     }
 
     pub(crate) fn client_certificate(&self) -> CredentialFiles {
@@ -50,33 +46,20 @@ spec:
 
     /// Starts a control plane and waits until it is ready.
     pub(crate) fn start(&self) -> Server {
-        let at = |name: &str| self.folder.path().join(name);
-        let files = certs::files_of(&at("certs"), &CLUSTER.parse().unwrap());
         let mut command = on_core(&self.program);
-        command.args(["serve", "--cluster", CLUSTER]);
-        command.arg("--topology").arg(at("topology.yaml")).arg("--data-dir").arg(at("data"));
-        command.arg("--source").arg(format!("files:{}", self.manifests().display()));
-        command.arg("--tls-cert").arg(&files.cert).arg("--tls-key").arg(&files.key).arg("--tls-ca").arg(&files.ca);
-        for port in ["--peer-addr", "--xds-addr", "--xds-plaintext-addr", "--admin-addr", "--metrics-addr"] {
-            command.args([port, "127.0.0.1:0"]);
-        }
-        command.args(["--xds-plaintext-from", "127.0.0.0/8"]).env("RUST_LOG", "warn");
-        let (child, line) = ready(&mut command);
-        let words: Vec<&str> = line.split_whitespace().collect();
-        let address = |name: &str| -> SocketAddr {
-            let position = words.iter().position(|word| *word == name).unwrap();
-            words[position + 1].parse().unwrap()
-        };
-        Server { xds: address("xds"), plaintext: address("xds-plaintext"), metrics: Some(address("metrics")), child }
+        command.args(launch::serve(CLUSTER, ANY_PORT)).current_dir(&self.folder).env("RUST_LOG", "warn");
+        let process = Process::spawn(&mut command).ready();
+        let [xds, plaintext, metrics] = ["xds", "xds-plaintext", "metrics"].map(|port| process.address(port));
+        Server { xds, plaintext, metrics: Some(metrics), process }
     }
 }
 
 /// Starts the bare server and waits until it is ready.
 pub(crate) fn start_bare() -> Server {
     let mut command = on_core(&std::env::current_exe().unwrap());
-    let (child, line) = ready(command.arg("--serve-bare").stdin(Stdio::piped()));
-    let address = line.split_whitespace().nth(1).unwrap().parse().unwrap();
-    Server { xds: address, plaintext: address, metrics: None, child }
+    let process = Process::spawn(command.arg("--serve-bare").stdin(Stdio::piped())).ready();
+    let address = process.address("ready");
+    Server { xds: address, plaintext: address, metrics: None, process }
 }
 
 /// A command that runs on the server's core, and is killed when this process exits for any reason.
@@ -84,15 +67,6 @@ fn on_core(program: &Path) -> Command {
     let mut command = Command::new("taskset");
     command.args(["-c", CORE, "setpriv", "--pdeathsig", "KILL"]).arg(program);
     command
-}
-
-/// Starts a server and waits until it is ready. Returns the process and its `ready` line.
-fn ready(command: &mut Command) -> (Child, String) {
-    let mut child = command.stdout(Stdio::piped()).stderr(Stdio::inherit()).spawn().unwrap();
-    let mut line = String::new();
-    BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
-    assert!(line.starts_with("ready"), "the server did not start: {line}");
-    (child, line)
 }
 
 /// A port that is free now: the topology must name one.
@@ -119,29 +93,23 @@ pub(crate) struct Server {
     pub(crate) plaintext: SocketAddr,
     /// `None` for the bare server.
     metrics: Option<SocketAddr>,
-    child: Child,
+    process: Process,
 }
 
 impl Server {
-    fn proc(&self, file: &str) -> PathBuf {
-        Path::new("/proc").join(self.child.id().to_string()).join(file)
-    }
-
     /// The server's CPU time.
     pub(crate) fn cpu(&self) -> Duration {
-        cpu_of(&self.proc("task"))
+        cpu_of(&self.process.proc("task"))
     }
 
     /// The server's anonymous resident memory, in bytes.
     pub(crate) fn memory(&self) -> u64 {
-        let status = std::fs::read_to_string(self.proc("status")).unwrap();
-        let line = status.lines().find(|line| line.starts_with("RssAnon:")).unwrap();
-        line.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap() * 1024
+        self.process.field("status", "RssAnon:") * 1024
     }
 
     /// Sends a change number to the bare server.
     pub(crate) fn send_change(&mut self, change: usize) {
-        writeln!(self.child.stdin.as_mut().unwrap(), "{change}").unwrap();
+        writeln!(self.process.child.stdin.as_mut().unwrap(), "{change}").unwrap();
     }
 
     /// How many resources it has encoded.
@@ -157,12 +125,5 @@ impl Server {
         let mut text = String::new();
         stream.read_to_string(&mut text).unwrap();
         text.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')).unwrap().parse().unwrap()
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }

@@ -8,11 +8,9 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use jiff::Timestamp;
-use portolan_controlplane::config::{Config, SourceFrom, TopologyFrom, XdsPort};
-use portolan_controlplane::publishing::PublisherFrom;
+use portolan_controlplane::config::{Config, XdsPort};
 use portolan_federation::disk::DirDisk;
-use portolan_federation::tls::Credentials;
-use portolan_federation::{PeerPort, certs, clock};
+use portolan_federation::{PeerPort, clock};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -66,7 +64,7 @@ pub(crate) async fn simulate(size: usize) {
         clients.all("all endpoints", |held| held.addresses.len() == 2 * PODS).await;
         sleep(CALLED_FOR).await;
         for (cluster, number) in manifests() {
-            std::fs::remove_file(fleet.path(&format!("manifests-{cluster}/{}.yaml", service(number)))).unwrap();
+            std::fs::remove_file(fleet.path(&format!("c{cluster}/{}.yaml", service(number)))).unwrap();
         }
         clients.all("the deletion", |held| held.addresses.is_empty()).await;
         drop(clients);
@@ -80,20 +78,12 @@ fn at(cluster: usize, port: u16) -> SocketAddr {
 }
 
 fn config(fleet: &Fleet, cluster: usize) -> Config {
-    let name = format!("c{cluster}").parse().unwrap();
     Config {
-        credentials: Arc::new(Credentials::from_files(&certs::files_of(&fleet.path("certs"), &name)).unwrap()),
-        cluster: name,
-        node: "portolan-0".parse().unwrap(),
-        nodes: Default::default(),
-        publisher: PublisherFrom::Always,
-        topology: TopologyFrom::File(fleet.path("topology.yaml")),
-        source: SourceFrom::Files(fleet.path(&format!("manifests-{cluster}"))),
         peers: PeerPort::At(fleet.peer_address(cluster)),
         xds: XdsPort { address: at(cluster, 7444), tls: None },
-        plaintext: None,
         admin: at(cluster, 7480),
         metrics: at(cluster, 7481),
+        ..crate::launch::config(&fleet.path(""), &format!("c{cluster}"))
     }
 }
 

@@ -10,18 +10,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use portolan_federation::certs;
 use portolan_federation::net::{Listener, Net, TokioNet};
-use portolan_topology::topology::Topology;
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
-use tokio::process::{Child, Command};
+use tokio::process::{ChildStderr, Command};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::clients::{SERVICES_PER_CLIENT, Server};
+use crate::launch::{self, ANY_PORT, Process};
 
 pub(crate) const ZONES: usize = 3;
 pub(crate) const PODS: usize = 10;
@@ -77,13 +76,9 @@ impl Fleet {
         if services.len() > 1 {
             text.push_str("  failover: {r0: [{region: r1, weight: 1}]}\n");
         }
-        let folder = tempfile::tempdir().unwrap();
-        std::fs::write(folder.path().join("topology.yaml"), &text).unwrap();
-        let (topology, _) = Topology::parse("topology.yaml", &text).unwrap();
-        certs::dev(&folder.path().join("certs"), &topology, &[], jiff::Timestamp::now()).unwrap();
+        let folder = launch::prepare(&text);
         let fleet = Self { program: program.to_owned(), folder, peers, addresses, wan, _proxies: proxies };
         for (cluster, services) in services.iter().enumerate() {
-            std::fs::create_dir(fleet.path(&format!("manifests-{cluster}"))).unwrap();
             (0..*services).for_each(|service| fleet.write(cluster, service, PODS, 0));
         }
         fleet
@@ -111,7 +106,7 @@ impl Fleet {
             writeln!(text, "- {{addresses: [{address}], zone: {zone}}}").unwrap();
         }
         std::fs::write(self.path("next"), text).unwrap();
-        std::fs::rename(self.path("next"), self.path(&format!("manifests-{cluster}/{name}.yaml"))).unwrap();
+        std::fs::rename(self.path("next"), self.path(&format!("c{cluster}/{name}.yaml"))).unwrap();
     }
 
     pub(crate) fn command(&self) -> Command {
@@ -122,18 +117,12 @@ impl Fleet {
 
     /// Starts the control plane of `cluster`, with default settings, and waits until it is ready.
     pub(crate) async fn start(&self, cluster: usize) -> Plane {
-        let files = certs::files_of(&self.path("certs"), &format!("c{cluster}").parse().unwrap());
-        let mut command = self.command();
-        command.args(["serve", "--topology=topology.yaml", "--xds-plaintext-from=127.0.0.0/8"]);
-        command.args([format!("--cluster=c{cluster}"), format!("--data-dir=data-{cluster}")]);
-        command.arg(format!("--source=files:manifests-{cluster}"));
-        command.arg("--tls-cert").arg(&files.cert).arg("--tls-key").arg(&files.key).arg("--tls-ca").arg(&files.ca);
-        command.args(
-            ["peer", "xds", "xds-plaintext", "admin", "metrics"].map(|port| format!("--{port}-addr=127.0.0.1:0")),
-        );
+        let mut command = self.command().into_std();
+        command.args(launch::serve(&format!("c{cluster}"), ANY_PORT));
         command.env("RUST_LOG", "error,openraft=off,portolan_federation::coordinator=info").env("NO_COLOR", "1");
-        let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        let (mut log, (report, failed)) = (BufReader::new(child.stderr.take().unwrap()).lines(), watch::channel(None));
+        let mut process = Process::spawn(command.stderr(Stdio::piped()));
+        let log = ChildStderr::from_std(process.child.stderr.take().unwrap()).unwrap();
+        let (mut log, (report, failed)) = (BufReader::new(log).lines(), watch::channel(None));
         let alarms = Arc::<AtomicU64>::default();
         let counted = alarms.clone();
         tokio::spawn(async move {
@@ -147,15 +136,10 @@ impl Fleet {
                 }
             }
         });
-        let mut line = String::new();
-        BufReader::new(child.stdout.as_mut().unwrap()).read_line(&mut line).await.unwrap();
-        let address = |name: &str| -> SocketAddr {
-            let address = line.split_whitespace().skip_while(|word| *word != name).nth(1);
-            address.unwrap_or_else(|| panic!("c{cluster} did not start: {line}")).parse().unwrap()
-        };
-        self.peers[cluster].send_replace(Some(address("peers")));
-        let (xds, admin, wan) = (address("xds-plaintext"), address("admin"), self.wan.clone());
-        Plane { cluster, xds, admin, failed, alarms, child, threads: HashMap::new(), wan }
+        let process = tokio::task::spawn_blocking(|| process.ready()).await.unwrap();
+        self.peers[cluster].send_replace(Some(process.address("peers")));
+        let (xds, admin, wan) = (process.address("xds-plaintext"), process.address("admin"), self.wan.clone());
+        Plane { cluster, xds, admin, failed, alarms, process, threads: HashMap::new(), wan }
     }
 
     pub(crate) async fn start_all(&self) -> Vec<Plane> {
@@ -195,7 +179,7 @@ pub(crate) struct Plane {
     pub(crate) failed: watch::Receiver<Option<Instant>>,
     /// How often it has logged a failed cluster or a stalled stage.
     pub(crate) alarms: Arc<AtomicU64>,
-    pub(crate) child: Child,
+    pub(crate) process: Process,
     /// CPU nanoseconds by thread, including threads that have ended.
     threads: HashMap<PathBuf, u64>,
     wan: Arc<AtomicU64>,
@@ -237,30 +221,21 @@ impl Plane {
         }
     }
 
-    fn proc(&self, file: &str) -> PathBuf {
-        Path::new("/proc").join(self.child.id().unwrap().to_string()).join(file)
-    }
-
-    fn field(&self, file: &str, name: &str) -> f64 {
-        let text = std::fs::read_to_string(self.proc(file)).unwrap();
-        text.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().next()?.parse().ok()).unwrap()
-    }
-
     /// Idle threads end after 10 seconds, so call this more often than that.
     pub(crate) fn usage(&mut self) -> Usage {
-        for task in std::fs::read_dir(self.proc("task")).unwrap().flatten().map(|task| task.path()) {
+        for task in std::fs::read_dir(self.process.proc("task")).unwrap().flatten().map(|task| task.path()) {
             let text = std::fs::read_to_string(task.join("schedstat")).unwrap_or_default();
             self.threads.extend(text.split(' ').next().and_then(|time| Some((task, time.parse().ok()?))));
         }
         Usage {
             cpu_ms: Duration::from_nanos(self.threads.values().sum()).as_secs_f64() * 1000.0,
-            disk_kb: self.field("io", "write_bytes:") / 1000.0,
+            disk_kb: self.process.field("io", "write_bytes:") as f64 / 1000.0,
             wan_kb: self.wan.load(Ordering::Relaxed) as f64 / 1000.0,
         }
     }
 
     /// The peak resident memory.
     pub(crate) fn memory_mb(&self) -> f64 {
-        self.field("status", "VmHWM:") * 1024.0 / 1e6
+        self.process.field("status", "VmHWM:") as f64 * 1024.0 / 1e6
     }
 }

@@ -13,6 +13,8 @@ mod clients;
 #[path = "../common/comparison.rs"]
 mod comparison;
 mod fleet;
+#[path = "../common/launch.rs"]
+mod launch;
 mod memory_net;
 #[path = "../common/programs.rs"]
 mod programs;

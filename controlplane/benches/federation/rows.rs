@@ -166,7 +166,7 @@ async fn rejoin(fleet: Fleet, size: usize) -> Figures {
     let mut planes = fleet.start_all().await;
     let clients = watch(&planes[0], size, 3, 0.0).await;
     settle(&mut planes).await;
-    planes[2].child.kill().await.unwrap();
+    planes[2].process.kill();
     let restart = async {
         fleet.write(2, size - 1, PODS, 1);
         let _restarted = fleet.start(2).await;
@@ -353,7 +353,7 @@ async fn region(fleet: Fleet, size: usize) -> Figures {
     clients.all("the failover target", |held| held.clusters[0] == "c1").await;
     settle(&mut planes).await;
     planes[0].failed.mark_unchanged();
-    planes[1].child.kill().await.unwrap();
+    planes[1].process.kill();
     clients.all("the next region", |held| held.clusters[0] == "c2").await;
     let (sent, detected) = (Instant::now(), *planes[0].failed.borrow());
     vec![("sent_ms", ms(sent - detected.expect("the failure was not logged")))]

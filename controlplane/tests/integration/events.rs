@@ -8,21 +8,13 @@ use portolan_federation::disk::{Disk, MemoryDisk};
 use portolan_topology::names::Locality;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
-use tokio::process::Command;
 use tokio::time::timeout;
 
 use crate::common::wait::{until, until_json};
-use crate::common::{AdsClient, LIMIT, PROGRAM, Ran, Site, get, get_json};
+use crate::common::{AdsClient, LIMIT, Ran, Site, command, get, get_json};
 
 const BOTH: [(&str, &str, bool); 2] = [("e1", "127.0.0.2", true), ("e2", "127.0.0.3", true)];
 const ONE: [(&str, &str, bool); 2] = [("e1", "127.0.0.2", false), BOTH[1]];
-
-fn command(running: &Running, line: &str) -> Command {
-    let mut command = Command::new(PROGRAM);
-    command.args(line.split(' ')).env("PORTOLAN_ADDRESS", running.addresses().admin.to_string()).env("USER", "ada");
-    command.kill_on_drop(true);
-    command
-}
 
 /// The exit status, and standard output followed by standard error.
 async fn run(running: &Running, line: &str) -> (i32, String) {

@@ -12,6 +12,8 @@ mod common;
 mod compatibility;
 mod discovery;
 mod events;
+#[path = "../../benches/common/launch.rs"]
+mod launch;
 mod overrides;
 mod policy_commands;
 mod problems;

@@ -1,7 +1,6 @@
 //! Outages and configuration errors as `status`, `check`, the dashboard and the metrics report them, with real loopback sockets.
 
 use std::num::NonZeroU32;
-use std::process::Stdio;
 use std::sync::Arc;
 
 use envoy_types::pb::envoy::config::core::v3::Node;
@@ -19,7 +18,7 @@ use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 
 use crate::common::wait::until_json;
-use crate::common::{AdsClient, LIMIT, PROGRAM, Ran, Site, get};
+use crate::common::{AdsClient, LIMIT, Ran, Site, command, get};
 
 async fn start(config: Config, options: Options) -> Running {
     let (net, disk) = (Arc::new(TokioNet), Arc::new(MemoryDisk::default()));
@@ -30,9 +29,7 @@ async fn start(config: Config, options: Options) -> Running {
 }
 
 async fn portolan(running: &Running, arguments: &str) -> (i32, String) {
-    let mut command = tokio::process::Command::new(PROGRAM);
-    command.args(arguments.split(' ')).arg(format!("--address={}", running.addresses().admin));
-    Ran::of(command.env_clear().stdin(Stdio::null())).await.combined()
+    Ran::of(&mut command(running, arguments)).await.combined()
 }
 
 /// Waits until the problems are of exactly these kinds.

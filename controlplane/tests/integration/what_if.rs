@@ -11,7 +11,7 @@ use rand::rngs::StdRng;
 use serde_json::{Value, json};
 
 use crate::common::wait::until;
-use crate::common::{LIMIT, PROGRAM, Ran, Site, get, get_json};
+use crate::common::{LIMIT, Ran, Site, command, get, get_json};
 
 const POLICY: &str = "\
 apiVersion: portolan.dev/v1alpha1
@@ -37,9 +37,9 @@ async fn a_reader_predicts_for_the_services_of_other_clusters_and_changes_nothin
     let (disk, rng) = (Arc::new(MemoryDisk::default()), StdRng::seed_from_u64(8));
     let west = start_with(site.config("west-a"), options, Arc::new(TokioNet), disk, rng).await.unwrap();
     let run = async |line: &str| {
-        let mut command = tokio::process::Command::new(PROGRAM);
-        command.args(line.split(' ')).current_dir(site.path("")).env("PORTOLAN_ADMIN_TOKEN_FILE", "token");
-        Ran::of(command.env("PORTOLAN_ADDRESS", west.addresses().admin.to_string())).await.combined()
+        Ran::of(command(&west, line).current_dir(site.path("")).env("PORTOLAN_ADMIN_TOKEN_FILE", "token"))
+            .await
+            .combined()
     };
     let synced = async || run("what-if").await.1.ends_with("removed.\n  No client reports any demand: a.shop.\n");
     until(LIMIT, "west-a knows a.shop", synced).await;

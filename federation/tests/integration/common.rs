@@ -238,6 +238,18 @@ impl Ground {
         self.certificates.path()
     }
 
+    /// The only replica of `name`.
+    pub fn config(&self, name: &str, port: PeerPort) -> Config {
+        Config {
+            cluster: cluster(name),
+            node: NodeName::new("0").unwrap(),
+            topology: self.topology.subscribe(),
+            credentials: credentials(self.certificates(), name),
+            port,
+            nodes: Nodes::alone(),
+        }
+    }
+
     /// Waits until `name` has written `record`.
     pub async fn saved(&self, name: &str, record: &str) {
         let disk = &self.disks[&cluster(name)];
@@ -252,24 +264,16 @@ impl Ground {
 
     /// The same on another disk.
     pub async fn start_on(&mut self, name: &str, disk: Arc<dyn Disk>) -> Member {
-        let (name, credentials) = (cluster(name), credentials(self.certificates(), name));
         self.seed += 1;
         let federation = loop {
-            let port = match self.listeners.remove(&name) {
+            let port = match self.listeners.remove(&cluster(name)) {
                 Some(listener) => PeerPort::Open(listener),
                 None => {
-                    let port = self.topology.borrow().cluster(&name).unwrap().control_plane.port;
+                    let port = self.topology.borrow().cluster(&cluster(name)).unwrap().control_plane.port;
                     PeerPort::At(([127, 0, 0, 1], port).into())
                 }
             };
-            let config = Config {
-                cluster: name.clone(),
-                node: NodeName::new("0").unwrap(),
-                topology: self.topology.subscribe(),
-                credentials: credentials.clone(),
-                port,
-                nodes: Nodes::alone(),
-            };
+            let config = self.config(name, port);
             match start(config, Arc::new(TokioNet), disk.clone(), StdRng::seed_from_u64(self.seed)).await {
                 Ok(federation) => break federation,
                 // The port of a federation that was just dropped may not be closed yet.

@@ -17,9 +17,7 @@ use rand::rngs::StdRng;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::common::{
-    FaultyDisk, Ground, LIMIT, Member, checkout, cluster, credentials, full, local, port, ready_of, until,
-};
+use crate::common::{FaultyDisk, Ground, LIMIT, Member, checkout, cluster, full, local, port, ready_of, until};
 
 /// Starts replica `node` of cluster `a`.
 async fn replica(
@@ -30,14 +28,7 @@ async fn replica(
     net: impl Net,
     disk: impl Disk,
 ) -> Federation {
-    let config = Config {
-        cluster: cluster("a"),
-        node: node.parse().unwrap(),
-        topology: ground.topology.subscribe(),
-        credentials: credentials(ground.certificates(), "a"),
-        port: PeerPort::Open(port),
-        nodes,
-    };
+    let config = Config { node: node.parse().unwrap(), nodes, ..ground.config("a", PeerPort::Open(port)) };
     start(config, Arc::new(net), Arc::new(disk), StdRng::seed_from_u64(1)).await.unwrap()
 }
 

@@ -6,10 +6,8 @@ use portolan_federation::disk::{Disk, MemoryDisk};
 use portolan_federation::identity::SpiffeId;
 use portolan_federation::model::Local;
 use portolan_federation::net::{Net, TokioNet};
-use portolan_federation::nodes::Nodes;
 use portolan_federation::tls::{KEEPALIVE, dial};
 use portolan_federation::{Config, PeerPort, start};
-use portolan_topology::names::NodeName;
 use portolan_topology::service::Port;
 use portolan_topology::topology::Topology;
 use portolan_topology::view::Liveness;
@@ -228,14 +226,8 @@ async fn a_peer_that_is_gone_without_a_word_keeps_no_connection() {
 #[tokio::test]
 async fn a_federation_that_cannot_be_is_refused_with_the_reason() {
     let ground = Ground::new(&["a", "b"]).await;
-    let config = |name, certificate| Config {
-        cluster: cluster(name),
-        node: NodeName::new("0").unwrap(),
-        topology: ground.topology.subscribe(),
-        credentials: credentials(ground.certificates(), certificate),
-        port: PeerPort::At(([127, 0, 0, 1], 0).into()),
-        nodes: Nodes::alone(),
-    };
+    let any = || PeerPort::At(([127, 0, 0, 1], 0).into());
+    let config = |name, certificate| Config { cluster: cluster(name), ..ground.config(certificate, any()) };
     let refused = async |config| {
         let disk = Arc::new(MemoryDisk::default());
         start(config, Arc::new(TokioNet), disk, StdRng::seed_from_u64(1)).await.err().unwrap().to_string()

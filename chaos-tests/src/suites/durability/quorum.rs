@@ -57,7 +57,7 @@ async fn lose(lab: Lab, survivor: Survivor, fault: Fault) -> anyhow::Result<()> 
         planes.all().into_iter().partition(|plane| Some(*plane) == voter || *plane == LEARNER);
     until_status(&planes, &planes.all(), false).await?;
     match fault {
-        Fault::Stop => planes.signal(&lost, "STOP").await?,
+        Fault::Stop => planes.pause(&lost, true)?,
         Fault::Kill => planes.kill(&lost).await?,
     }
     let began = Instant::now();
@@ -77,7 +77,7 @@ async fn lose(lab: Lab, survivor: Survivor, fault: Fault) -> anyhow::Result<()> 
     report(&format!("reported after {reported:.1?}, writes refused in {slowest:.1?}"));
 
     match fault {
-        Fault::Stop => planes.signal(&lost, "CONT").await?,
+        Fault::Stop => planes.pause(&lost, false)?,
         Fault::Kill => planes.start(&lost).await?,
     }
     for plane in planes.all() {

@@ -106,15 +106,7 @@ impl Plane {
 
     /// Waits until it is ready.
     pub(super) async fn until_ready(&mut self) -> anyhow::Result<()> {
-        let ready = eventually("the control plane is ready", READY_WITHIN, || async {
-            Ok(self.is_ready().await.then_some(()))
-        });
-        let ready = ready.await;
-        self.process.check()?;
-        if ready.is_err() {
-            return Err(self.process.not_ready(READY_WITHIN).into());
-        }
-        Ok(())
+        Ok(self.process.until_ready(self.at(7481), READY_WITHIN).await?)
     }
 
     /// Starts a single control plane as in a Pod, and waits until it is ready. It reaches `server` through what a

@@ -1,17 +1,11 @@
 //! A region loses its backends and then its control plane, under load, while Prometheus scrapes the federation.
 
-use std::sync::Arc;
-
 use anyhow::{Context, ensure};
 use portolan_topology::policy::Scope;
 use serde_json::Value;
-use tokio::time::Instant;
 
 use super::prometheus::{Prometheus, items};
 use super::{DASHBOARD, read};
-use crate::runner::fleet::Fleet;
-use crate::runner::load::Clients;
-use crate::runner::{Site, bootstrap};
 use crate::scenario::Target;
 use crate::suites::checks::eventually;
 use crate::suites::planes::{Lab, PATIENCE, Planes, VOTERS, report};
@@ -23,13 +17,8 @@ const OTHER: usize = 1;
 pub(super) async fn run(lab: Lab) -> anyhow::Result<()> {
     let mut planes = Planes::running(&lab, VOTERS.len()).await?;
     let prometheus = Prometheus::start(&planes, &lab.folder, lab.seed)?;
-    // Without control planes, a fleet runs only the backends.
-    let backends = Arc::new(Site { control_planes: Vec::new(), ..planes.site.clone() });
-    let scenario = Arc::clone(&planes.scenario);
-    let mut fleet = Fleet::new(backends, scenario, lab.portolan.clone(), planes.paths.clone(), None);
-    fleet.start().await?;
-    bootstrap::write_all(&planes.site, &planes.paths)?;
-    let load = Clients::connect(&planes.site, &planes.paths).await?.start(Instant::now());
+    planes.fleet.start().await?;
+    let load = planes.load().await?;
 
     let holds = async |expression: &str| eventually(expression, PATIENCE, || prometheus.value(expression)).await;
     let rate = |tier: &str| format!("sum(rate(portolan_requests_total{{tier=\"{tier}\", result=\"succeeded\"}}[5s]))");
@@ -44,7 +33,7 @@ pub(super) async fn run(lab: Lab) -> anyhow::Result<()> {
     planes.barrier(&VOTERS).await?;
 
     let lost = planes.name(LOST).to_owned();
-    fleet.kill(&Target::Scope(Scope::Region(lost.parse()?)), true, false, None).await?;
+    planes.fleet.kill(&Target::Scope(Scope::Region(lost.parse()?)), true, false, None).await?;
     holds(&format!("{} > 40 < 60 and {} > 80 < 120", rate("other_region"), rate("zone"))).await?;
     let shift = eventually("the shift has ended", PATIENCE, || async { ended_shift(&planes, &lost).await }).await?;
 

@@ -5,7 +5,6 @@
 mod staged;
 
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
@@ -17,10 +16,7 @@ use super::ads;
 use super::checks::{self, Check, eventually};
 use super::planes::{Lab, PATIENCE, Planes, VOTERS, report};
 use super::policies::{self, Batch};
-use crate::runner::fleet::Fleet;
-use crate::runner::load::Clients;
 use crate::runner::portolan::Portolan;
-use crate::runner::{Site, bootstrap};
 use crate::scenario::FEWEST_CALLS;
 use crate::terminal::Terminal;
 
@@ -57,19 +53,14 @@ pub(crate) async fn run(arguments: Arguments, seed: u64, terminal: &Terminal) ->
 }
 
 async fn roll(lab: Lab, old: Portolan) -> anyhow::Result<()> {
-    let planes = Planes::running(&Lab { portolan: old.clone(), ..lab.clone() }, VOTERS.len()).await?;
-    // Without control planes, a fleet runs only the backends.
-    let backends = Arc::new(Site { control_planes: Vec::new(), ..planes.site.clone() });
-    let scenario = Arc::clone(&planes.scenario);
-    let mut fleet = Fleet::new(backends, scenario, lab.portolan.clone(), planes.paths.clone(), None);
-    fleet.start().await?;
+    let mut planes = Planes::running(&Lab { portolan: old.clone(), ..lab.clone() }, VOTERS.len()).await?;
+    planes.fleet.start().await?;
     drain(&planes).await?;
     // 0.1.0 gives a service's first subscriber only local endpoints, even drained ones, until it has fetched the others.
     let (drained, service) = (&planes.site.control_planes[DRAINED], &planes.scenario.services[0].id);
     let remote = planes.site.backends.iter().filter(|backend| backend.locality.cluster != drained.cluster);
     try_join_all(remote.map(|it| ads::serves_endpoint(drained, service, it.address))).await?;
-    bootstrap::write_all(&planes.site, &planes.paths)?;
-    let load = Clients::connect(&planes.site, &planes.paths).await?.start(Instant::now());
+    let load = planes.load().await?;
 
     let mut rollout = Rollout { planes, builds: [old, lab.portolan], upgraded: [false; 3], acknowledged: Vec::new() };
     rollout.exercise().await.context("before the upgrade")?;
@@ -81,7 +72,7 @@ async fn roll(lab: Lab, old: Portolan) -> anyhow::Result<()> {
     }
 
     load.stop().await;
-    fleet.check()?;
+    rollout.planes.check()?;
     let (calls, _, errors) = load.log().take(Duration::MAX);
     let site = &rollout.planes.site;
     let region = &site.control_planes[DRAINED].locality.region;

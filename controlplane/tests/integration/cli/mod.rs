@@ -2,11 +2,11 @@
 
 mod security;
 
-use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 
 use crate::common::PROGRAM;
+use crate::launch::Process;
 
 const TOPOLOGY: &str = "\
 apiVersion: portolan.dev/v1alpha1
@@ -49,6 +49,11 @@ fn serve<'a>(more: &[&'a str]) -> Vec<&'a str> {
     }
     arguments.extend(more);
     arguments
+}
+
+/// Starts `serve --dev` with more `flags`. It writes to the file `log`.
+fn start(folder: &Path, flags: &[&str]) -> Process {
+    Process::spawn(command(folder, &serve(flags)).stderr(std::fs::File::create(folder.join("log")).unwrap())).ready()
 }
 
 #[track_caller]
@@ -161,15 +166,13 @@ fn a_failed_start_is_status_1_with_the_location() {
 fn a_control_plane_as_a_process() {
     let folder = folder();
     let at = folder.path();
-    let mut process = Process(command(at, &serve(&[])).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap());
-    let mut line = String::new();
-    BufReader::new(process.0.stdout.take().unwrap()).read_line(&mut line).unwrap();
+    let process = start(at, &[]);
     let addresses: serde_json::Value =
         serde_json::from_slice(&std::fs::read(at.join("data/addresses.json")).unwrap()).unwrap();
     let of = |name: &str| addresses[name].as_str().unwrap();
     let expected =
         format!("ready  xds {}  peers {}  admin {}  metrics {}\n", of("xds"), of("peers"), of("admin"), of("metrics"));
-    assert_eq!(line, expected);
+    assert_eq!(process.ready_line, expected);
 
     let admin = of("admin");
     let ask = |arguments: &[&str]| {
@@ -193,9 +196,7 @@ fn a_control_plane_as_a_process() {
     // A second process must not start on the same data directory.
     fails(at, &serve(&[]), 1, "another process uses this data directory");
 
-    let pid = process.0.id().to_string();
-    assert!(Command::new("kill").args(["-TERM", &pid]).status().unwrap().success());
-    assert_eq!(process.0.wait().unwrap().code(), Some(0));
+    assert_eq!(process.terminate(), Some(0));
     assert!(!at.join("data/addresses.json").exists());
     fails(at, &["status", "--address", admin], 1, "no control plane answers at");
 }
@@ -204,11 +205,7 @@ fn a_control_plane_as_a_process() {
 #[test]
 fn the_table_of_open_files_has_room_for_a_storm_before_the_first_client() {
     let folder = folder();
-    let mut serve = command(folder.path(), &serve(&[]));
-    let mut process = Process(serve.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap());
-    BufReader::new(process.0.stdout.take().unwrap()).read_line(&mut String::new()).unwrap();
-    let status = std::fs::read_to_string(format!("/proc/{}/status", process.0.id())).unwrap();
-    let room: u64 = status.lines().find_map(|line| line.strip_prefix("FDSize:")).unwrap().trim().parse().unwrap();
+    let room = start(folder.path(), &[]).field("status", "FDSize:");
     let allowed = rustix::process::getrlimit(rustix::process::Resource::Nofile).maximum.unwrap();
     assert!(room >= allowed.min(50_000), "room for {room} of {allowed}");
 }
@@ -220,23 +217,9 @@ fn an_unwritable_log_and_addresses_file_do_not_stop_the_control_plane() {
     let folder = folder();
     std::fs::create_dir_all(folder.path().join("data/addresses.json~")).unwrap();
     let full = std::fs::File::options().write(true).open("/dev/full").unwrap();
-    let mut process = Process(command(folder.path(), &serve(&[])).stdout(Stdio::piped()).stderr(full).spawn().unwrap());
-    let mut line = String::new();
-    BufReader::new(process.0.stdout.take().unwrap()).read_line(&mut line).unwrap();
-    let admin = line.split_whitespace().skip_while(|word| *word != "admin").nth(1).expect("it did not start");
-    assert!(portolan(folder.path(), &["status", "--address", admin]).status.success());
-    assert!(Command::new("kill").args(["-TERM", &process.0.id().to_string()]).status().unwrap().success());
-    assert_eq!(process.0.wait().unwrap().code(), Some(0));
-}
-
-/// A child process that is killed on drop, even if the test fails.
-struct Process(Child);
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
+    let process = Process::spawn(command(folder.path(), &serve(&[])).stderr(full)).ready();
+    assert!(portolan(folder.path(), &["status", "--address", &process.address("admin").to_string()]).status.success());
+    assert_eq!(process.terminate(), Some(0));
 }
 
 #[test]

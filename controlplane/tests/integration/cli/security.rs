@@ -13,31 +13,20 @@ use super::*;
 
 const DRAIN: &str = r#"{"scope": {"region": "east"}, "reason": "test"}"#;
 
-struct Plane {
-    process: Process,
-    admin: String,
-    xds: String,
-}
-
-fn start(folder: &Path, flags: &[&str]) -> Plane {
-    let log = std::fs::File::create(folder.join("log")).unwrap();
-    let mut process = Process(command(folder, &serve(flags)).stdout(Stdio::piped()).stderr(log).spawn().unwrap());
-    let mut line = String::new();
-    BufReader::new(process.0.stdout.take().unwrap()).read_line(&mut line).unwrap();
-    let port = |name| line.split_whitespace().skip_while(|word| *word != name).nth(1).unwrap().to_owned();
-    Plane { process, admin: port("admin"), xds: port("xds") }
-}
-
 fn succeeds(folder: &Path, arguments: &[&str]) -> String {
     let output = portolan(folder, arguments);
     assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()
 }
 
-impl Plane {
+impl Process {
+    fn admin(&self) -> String {
+        self.address("admin").to_string()
+    }
+
     /// `line` is a method and a path. Returns the status and the body.
     fn request(&self, line: &str, headers: &str, body: &str) -> (u16, Value) {
-        let mut stream = TcpStream::connect(&self.admin).unwrap();
+        let mut stream = TcpStream::connect(self.admin()).unwrap();
         let head = format!("{line} HTTP/1.1\r\n{headers}\r\nconnection: close\r\ncontent-length: {}", body.len());
         stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).unwrap();
         let mut response = String::new();
@@ -51,7 +40,7 @@ impl Plane {
 fn a_web_page_can_neither_drain_nor_read() {
     let folder = folder();
     let plane = start(folder.path(), &["--admin-allowed-host", "proxy.example"]);
-    let own = format!("host: {}\r\ncontent-type: text/plain", plane.admin);
+    let own = format!("host: {}\r\ncontent-type: text/plain", plane.admin());
     let (status, body) = plane.request("POST /api/v1/drains", &format!("{own}\r\norigin: https://site.example"), DRAIN);
     assert_eq!((status, &body["reason"]), (403, &json!("ForeignOrigin")));
     let (status, body) = plane.request("GET /api/v1/backup", "host: site.example:7480", "");
@@ -71,11 +60,11 @@ fn tokens_decide_who_reads_and_who_writes() {
     write("viewer", "\u{feff}0000000000000000\r\n");
     write("ci", "1111111111111111\n");
     let plane = start(at, &["--admin-tokens", "tokens", "--admin-tls"]);
-    let tls = ["--address", &plane.admin, "--admin-ca", "data/dev-certificates/ca.pem"];
+    let tls = ["--address", &plane.admin(), "--admin-ca", "data/dev-certificates/ca.pem"];
     let with = |token: &'static str, words: &[&'static str]| [words, &tls, &["--admin-token-file", token]].concat();
     let drain = ["drain", "region=east", "--reason", "test"];
 
-    fails(at, &["status", "--address", &plane.admin], 1, "add --admin-ca");
+    fails(at, &["status", "--address", &plane.admin()], 1, "add --admin-ca");
     fails(at, &[&["status"], &tls[..]].concat(), 1, "requires a bearer token");
     fails(at, &with("viewer", &drain), 1, "the token `viewer` has the role `read`");
     fails(at, &with("viewer", &["suspend", "path-health"]), 1, "the token `viewer` has the role `read`");
@@ -110,7 +99,7 @@ fn a_cluster_that_is_no_writer_refuses_changes_but_drains_locally() {
             "{route}"
         );
     }
-    succeeds(at, &["drain", "region=west", "--reason", "test", "--local", "--address", &plane.admin]);
+    succeeds(at, &["drain", "region=west", "--reason", "test", "--local", "--address", &plane.admin()]);
     let modes = json!({"separateClientCa": false, "adminLoopback": true, "adminTokens": false, "adminTls": false, "writersLimited": true});
     assert_eq!(plane.request("GET /api/v1/security", "host: localhost", ""), (200, modes));
 }
@@ -126,14 +115,15 @@ async fn a_clients_node_id_cannot_steer_the_terminal() {
         type_url: "type.googleapis.com/envoy.config.cluster.v3.Cluster".to_owned(),
         ..DiscoveryRequest::default()
     };
-    let mut client = AggregatedDiscoveryServiceClient::connect(format!("http://{}", plane.xds)).await.unwrap();
+    let mut client =
+        AggregatedDiscoveryServiceClient::connect(format!("http://{}", plane.address("xds"))).await.unwrap();
     let requests = futures::stream::iter([request]).chain(futures::stream::pending());
     let _stream = client.stream_aggregated_resources(requests).await.unwrap();
-    let clients = |format| succeeds(at, &["clients", "-o", format, "--address", &plane.admin]);
+    let clients = |format| succeeds(at, &["clients", "-o", format, "--address", &plane.admin()]);
     assert!((0..1000).any(|_| clients("json").contains("Zoë")), "the client is never listed");
 
     let shown = ["table", "wide", "json", "yaml"].map(clients);
-    drop(plane.process);
+    drop(plane);
     for text in shown.iter().chain([&std::fs::read_to_string(at.join("log")).unwrap()]) {
         assert!(!text.contains(|c: char| c.is_control() && c != '\n') && !text.contains("\nforged"), "{text:?}");
     }

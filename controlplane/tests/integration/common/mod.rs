@@ -5,7 +5,7 @@ pub(crate) mod wait;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::Output;
+use std::process::{Output, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,15 +20,11 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::Bytes;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
-use portolan_controlplane::config::{Config, SourceFrom, TopologyFrom, XdsPort};
-use portolan_controlplane::publishing::PublisherFrom;
+use portolan_controlplane::config::Config;
 use portolan_controlplane::{Running, StartError};
 use portolan_federation::PeerPort;
-use portolan_federation::certs;
 use portolan_federation::disk::{Disk, MemoryDisk};
 use portolan_federation::net::{Listener, Net, TokioNet};
-use portolan_federation::tls::Credentials;
-use portolan_topology::topology::Topology;
 use prost::Message;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -38,6 +34,8 @@ use tokio::process::Command;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
+
+use crate::launch;
 
 /// The timeout of any single wait, however loaded the machine is.
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);
@@ -56,14 +54,12 @@ impl Site {
     /// Clusters `east-a` (zones `e1`, `e2`) and `west-a` (`w1`), whose peer ports are open already.
     pub(crate) async fn new() -> Self {
         raise_file_limit();
-        let folder = tempfile::tempdir().unwrap();
         let mut listeners = BTreeMap::new();
         let mut ports = Vec::new();
         for cluster in ["east-a", "west-a"] {
             let listener = TokioNet.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
             ports.push(listener.local_addr().unwrap().port());
             listeners.insert(cluster.to_owned(), listener);
-            std::fs::create_dir_all(folder.path().join(cluster)).unwrap();
         }
         let text = format!(
             "apiVersion: portolan.dev/v1alpha1
@@ -77,10 +73,7 @@ spec:
 ",
             ports[0], ports[1]
         );
-        std::fs::write(folder.path().join("topology.yaml"), &text).unwrap();
-        let (topology, _) = Topology::parse("topology.yaml", &text).unwrap();
-        certs::dev(&folder.path().join("certs"), &topology, &[], jiff::Timestamp::now()).unwrap();
-        Self { folder, listeners }
+        Self { folder: launch::prepare(&text), listeners }
     }
 
     pub(crate) fn path(&self, name: &str) -> std::path::PathBuf {
@@ -113,23 +106,8 @@ endpoints:
     }
 
     pub(crate) fn config(&mut self, cluster: &str) -> Config {
-        let files = certs::files_of(&self.path("certs"), &cluster.parse().unwrap());
-        let any = ([127, 0, 0, 1], 0).into();
-        let peers = self.listeners.remove(cluster).map_or(PeerPort::At(any), PeerPort::Open);
-        Config {
-            cluster: cluster.parse().unwrap(),
-            node: "portolan-0".parse().unwrap(),
-            topology: TopologyFrom::File(self.path("topology.yaml")),
-            source: SourceFrom::Files(self.path(cluster)),
-            credentials: Arc::new(Credentials::from_files(&files).unwrap()),
-            peers,
-            xds: XdsPort { address: any, tls: None },
-            plaintext: None,
-            nodes: Vec::new(),
-            publisher: PublisherFrom::Always,
-            admin: any,
-            metrics: any,
-        }
+        let config = launch::config(self.folder.path(), cluster);
+        Config { peers: self.listeners.remove(cluster).map_or(config.peers, PeerPort::Open), ..config }
     }
 
     pub(crate) async fn start(&mut self, cluster: &str) -> Running {
@@ -269,6 +247,14 @@ pub(crate) async fn get_json(running: &Running, path: &str) -> Value {
 /// Overwrites a file with invalid YAML.
 pub(crate) fn spoil(path: &Path) {
     std::fs::write(path, "kind: [").unwrap();
+}
+
+/// `portolan` with the words of `line`, which the user `ada` runs against `running`.
+pub(crate) fn command(running: &Running, line: &str) -> Command {
+    let mut command = Command::new(PROGRAM);
+    command.args(line.split_whitespace()).stdin(Stdio::null()).kill_on_drop(true);
+    command.env_clear().env("PORTOLAN_ADDRESS", running.addresses().admin.to_string()).env("USER", "ada");
+    command
 }
 
 /// A command's exit status and output.

@@ -7,13 +7,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use portolan_controlplane::config::{Config, PlaintextPort, SourceFrom, TopologyFrom, XdsPort};
+use portolan_controlplane::config::{Config, PlaintextPort};
 use portolan_controlplane::publishing::PublisherFrom;
 use portolan_controlplane::{Running, StartError};
+use portolan_federation::certs;
 use portolan_federation::disk::DirDisk;
 use portolan_federation::net::{BoxStream, Listener, Net, TokioNet};
-use portolan_federation::tls::Credentials;
-use portolan_federation::{PeerPort, certs};
 use portolan_topology::topology::Topology;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
@@ -24,6 +23,7 @@ use tokio::sync::watch;
 use super::commands::Command;
 use crate::common::wait::{until, until_json};
 use crate::common::{AdsClient, LIMIT, get};
+use crate::launch::{self, ANY_PORT};
 
 /// The folders of `tests/released/`.
 pub(crate) const RELEASES: [&str; 3] = ["0.1.0", "0.1.1", "0.1.2"];
@@ -101,22 +101,9 @@ impl Fixture {
     pub(crate) async fn try_start(&self, data: &str) -> Result<Running, StartError> {
         let owner = std::fs::read_to_string(self.path(data).join("owner")).unwrap();
         let (cluster, node) = owner.split_once('/').unwrap();
-        let files = certs::files_of(&self.path("certs"), &cluster.parse().unwrap());
-        let any = ([127, 0, 0, 1], 0).into();
-        let mut config = Config {
-            cluster: cluster.parse().unwrap(),
-            node: node.parse().unwrap(),
-            topology: TopologyFrom::File(self.path("topology.yaml")),
-            source: SourceFrom::Files(self.path(cluster)),
-            credentials: Arc::new(Credentials::from_files(&files).unwrap()),
-            peers: PeerPort::At(any),
-            xds: XdsPort { address: any, tls: None },
-            plaintext: Some(PlaintextPort { address: any, from: vec!["127.0.0.0/8".parse().unwrap()] }),
-            nodes: Vec::new(),
-            publisher: PublisherFrom::Always,
-            admin: any,
-            metrics: any,
-        };
+        let mut config = Config { node: node.parse().unwrap(), ..launch::config(self.folder.path(), cluster) };
+        config.plaintext =
+            Some(PlaintextPort { address: ANY_PORT.parse().unwrap(), from: vec!["127.0.0.0/8".parse().unwrap()] });
         if data == "replica" {
             config.nodes = ["portolan-0", node].map(|name| (name.parse().unwrap(), format!("{name}:7443"))).to_vec();
             let standing = watch::channel(Default::default()).1;

@@ -1,22 +1,22 @@
 //! Policy in a federation of two real processes: `east-a` and `west-a`, each with one endpoint of `a.shop`.
 
 use std::fs::{self, File};
-use std::process::Stdio;
 
 use portolan_federation::disk::{DirDisk, Disk as _};
 use serde_json::Value;
-use tokio::process::{Child, Command};
+use tokio::process::Command;
 
 use super::POLICY;
 use crate::common::wait::poll;
 use crate::common::{LIMIT, PROGRAM, Ran, Site, get};
+use crate::launch::{self, Process};
 
 const EAST: &str = "east-a";
 const WEST: &str = "west-a";
 
 struct Federation {
     site: Site,
-    processes: Vec<(&'static str, Child)>,
+    processes: Vec<(&'static str, Process)>,
 }
 
 impl Federation {
@@ -47,21 +47,15 @@ impl Federation {
     fn spawn(&mut self, cluster: &'static str) {
         let topology = fs::read_to_string(self.site.path("topology.yaml")).unwrap();
         let peer = topology.split_once(&format!("name: {cluster},")).unwrap().1.split('\'').nth(1).unwrap();
-        let flags = format!(
-            "serve --topology=topology.yaml --cluster={cluster} --data-dir=data-{cluster} --source=files:{cluster} \
-             --tls-cert=certs/{cluster}.pem --tls-key=certs/{cluster}-key.pem --tls-ca=certs/ca.pem --peer-addr={peer} \
-             --xds-addr=127.0.0.1:0 --admin-addr=127.0.0.1:0 --metrics-addr=127.0.0.1:0"
-        );
         let _ = fs::remove_file(self.site.path(&format!("data-{cluster}/addresses.json")));
-        let mut command = Command::new(PROGRAM);
-        command.args(flags.split(' ')).current_dir(self.site.path("")).env_clear().kill_on_drop(true);
-        command.stdout(Stdio::null()).stderr(File::create(self.site.path(&format!("{cluster}.log"))).unwrap());
-        self.processes.push((cluster, command.spawn().unwrap()));
+        let mut command = std::process::Command::new(PROGRAM);
+        command.args(launch::serve(cluster, peer)).current_dir(self.site.path("")).env_clear();
+        command.stderr(File::create(self.site.path(&format!("{cluster}.log"))).unwrap());
+        self.processes.push((cluster, Process::spawn(&mut command)));
     }
 
-    async fn kill(&mut self, cluster: &str) {
-        let at = self.processes.iter().position(|(name, _)| *name == cluster).unwrap();
-        self.processes.remove(at).1.kill().await.unwrap();
+    fn kill(&mut self, cluster: &str) {
+        self.processes.retain(|(name, _)| *name != cluster);
     }
 
     fn log(&self, cluster: &str) -> String {
@@ -158,8 +152,8 @@ async fn a_restore_lists_its_changes_and_reaches_a_cluster_that_was_down() {
 ";
     assert!(plan.contains(differences), "{plan}");
 
-    federation.kill(WEST).await;
-    federation.kill(EAST).await;
+    federation.kill(WEST);
+    federation.kill(EAST);
     fs::remove_dir_all(federation.site.path("data-east-a/store")).unwrap();
     federation.spawn(EAST);
     federation.until(EAST, "/api/v1/status", |it| it["policy"]["leader"] == EAST).await;
@@ -181,7 +175,7 @@ async fn a_restore_lists_its_changes_and_reaches_a_cluster_that_was_down() {
 async fn different_policy_at_the_same_revision_is_reported_until_a_restore() {
     let mut federation = Federation::start(false).await;
     federation.ok(WEST, "drain region=east --reason test --over 0s").await;
-    federation.kill(WEST).await;
+    federation.kill(WEST);
     {
         let disk = DirDisk::open(federation.site.path("data-west-a"), "west-a/portolan-0").unwrap();
         let store = disk.open_store().unwrap();
@@ -215,12 +209,12 @@ async fn different_policy_at_the_same_revision_is_reported_until_a_restore() {
 async fn a_rolled_back_voter_reports_the_loss_and_accepts_no_write() {
     let mut federation = Federation::start(false).await;
     let [volume, snapshot] = ["data-east-a", "snapshot"].map(|name| federation.site.path(name));
-    federation.kill(EAST).await;
+    federation.kill(EAST);
     assert!(Command::new("cp").arg("-R").args([&volume, &snapshot]).status().await.unwrap().success());
     federation.spawn(EAST);
     federation.until(EAST, "/api/v1/status", |it| it["policy"]["leader"] == EAST).await;
     federation.apply(WEST, POLICY).await;
-    federation.kill(EAST).await;
+    federation.kill(EAST);
     fs::remove_dir_all(&volume).unwrap();
     fs::rename(&snapshot, &volume).unwrap();
 
@@ -240,7 +234,7 @@ async fn an_absent_voter_is_logged_once() {
     let (leader, absent) = if status["policy"]["leader"] == EAST { (EAST, WEST) } else { (WEST, EAST) };
     federation.apply(absent, POLICY).await;
     let before = federation.log(leader).len();
-    federation.kill(absent).await;
+    federation.kill(absent);
     // This takes five seconds, and many heartbeats.
     federation.until(leader, "/api/v1/status", |it| it["policy"]["leader"].is_null()).await;
     let log = federation.log(leader).split_off(before);

@@ -9,27 +9,19 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
-use jiff::Timestamp;
+use portolan_controlplane::Running;
 use portolan_controlplane::catalog::served::{Catalog as _, NameScope, PortRef, Query, Served};
-use portolan_controlplane::config::{Config, SourceFrom, TopologyFrom, XdsPort};
-use portolan_controlplane::publishing::PublisherFrom;
+use portolan_controlplane::config::{Config, SourceFrom, TopologyFrom};
 use portolan_controlplane::source::{Source, SourceStatus};
-use portolan_controlplane::{Running, start};
-use portolan_federation::PeerPort;
-use portolan_federation::certs;
 use portolan_federation::disk::MemoryDisk;
-use portolan_federation::net::TokioNet;
-use portolan_federation::tls::Credentials;
 use portolan_topology::names::{Locality, ServiceId};
 use portolan_topology::service::{Endpoint, Health, LocalService, LocalServices, Port};
 use portolan_topology::topology::Topology;
-use rand::SeedableRng as _;
-use rand::rngs::StdRng;
 use tokio::io::AsyncWriteExt as _;
-use tokio::process::Command;
 use tokio::sync::watch;
 
-use crate::common::{PROGRAM, Ran};
+use crate::common::{Ran, command, start};
+use crate::launch;
 
 const TOPOLOGY: &str = "
 apiVersion: portolan.dev/v1alpha1
@@ -87,48 +79,28 @@ fn services() -> LocalServices {
 impl ControlPlane {
     async fn start() -> Self {
         let (topology, _) = Topology::parse("topology.yaml", TOPOLOGY).unwrap();
-        let folder = tempfile::tempdir().unwrap();
-        certs::dev(folder.path(), &topology, &[], Timestamp::now()).unwrap();
-        let cluster = "use1-a".parse().unwrap();
-        let credentials = Credentials::from_files(&certs::files_of(folder.path(), &cluster)).unwrap();
+        let folder = launch::prepare(TOPOLOGY);
         let (topology, topology_stream) = watch::channel(Arc::new(topology));
         let (services, services_stream) = watch::channel(Arc::new(services()));
         let (status, status_stream) = watch::channel(Arc::default());
-        let anywhere: SocketAddr = "127.0.0.1:0".parse().unwrap();
         let config = Config {
-            cluster,
-            node: "portolan-0".parse().unwrap(),
             topology: TopologyFrom::Given(topology_stream),
             source: SourceFrom::Given(Source {
                 services: services_stream,
                 gateways: watch::channel(Arc::default()).1,
                 status: status_stream,
             }),
-            credentials: Arc::new(credentials),
-            peers: PeerPort::At(anywhere),
-            xds: XdsPort { address: anywhere, tls: None },
-            plaintext: None,
-            nodes: Vec::new(),
-            publisher: PublisherFrom::Always,
-            admin: anywhere,
-            metrics: anywhere,
+            ..launch::config(folder.path(), "use1-a")
         };
-        let disk = Arc::new(MemoryDisk::default());
-        let running = start(config, Arc::new(TokioNet), disk, StdRng::seed_from_u64(7)).await.unwrap();
+        let running = start(config, Arc::new(MemoryDisk::default())).await.unwrap();
         Self { running, _topology: topology, _services: services, _status: status, _folder: folder }
     }
 
     /// Runs `portolan` with `words` as arguments and `input` on standard input.
     async fn run(&self, words: &[&str], input: &str) -> Ran {
-        let mut child = Command::new(PROGRAM)
-            .args(words)
-            .env("PORTOLAN_ADDRESS", self.running.addresses().admin.to_string())
-            .env("USER", "ada")
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap();
+        let mut command = command(&self.running, "");
+        let mut child =
+            command.args(words).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         let mut stdin = child.stdin.take().unwrap();
         // A command that reads no input may be gone before this.
         let _ = stdin.write_all(input.as_bytes()).await;

@@ -14,11 +14,10 @@ use portolan_federation::net::TokioNet;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use serde_json::Value;
-use tokio::process::Command;
 
 use self::client::Client;
 use crate::common::wait::until;
-use crate::common::{LIMIT, PROGRAM, Ran, Site, get_json};
+use crate::common::{LIMIT, Ran, Site, command, get_json};
 
 const EAST: &str = "east-a";
 const WEST: &str = "west-a";
@@ -118,9 +117,7 @@ spec: {{parentRefs: [{{group: core, kind: Service, name: cart, port: 8080}}], ru
     }
 
     async fn command(&self, line: &str) -> Ran {
-        let mut command = Command::new(PROGRAM);
-        command.args(line.split(' ')).current_dir(self.site.path(""));
-        Ran::of(command.env("PORTOLAN_ADDRESS", self.east.addresses().admin.to_string())).await
+        Ran::of(command(&self.east, line).current_dir(self.site.path(""))).await
     }
 
     /// Runs a command that must succeed, and returns its output.

@@ -41,9 +41,7 @@ impl Release {
     /// The expectations that a drill of `cart` in east does not meet, and its messages.
     async fn drill(&self) -> (Vec<Value>, String) {
         let line = "drill cluster=east-a --service cart.shop --for 30s --steps 1 --restore-over 0s --yes -o json";
-        let mut command = Command::new(PROGRAM);
-        command.args(line.split(' ')).current_dir(self.site.path("")).kill_on_drop(true);
-        let output = command.env("PORTOLAN_ADDRESS", self.east.addresses().admin.to_string()).output();
+        let output = command(&self.east, line).current_dir(self.site.path("")).output();
         let output = tokio::time::timeout(3 * LIMIT, output).await.unwrap().unwrap();
         let messages = String::from_utf8(output.stderr).unwrap();
         let report: Value = serde_json::from_slice(&output.stdout).expect(&messages);

@@ -5,9 +5,7 @@ use super::*;
 impl Release {
     /// Runs a command, and returns its status and all that it prints.
     async fn attempt(&self, line: &str) -> (bool, String) {
-        let mut command = Command::new(PROGRAM);
-        command.args(line.split(' ')).current_dir(self.site.path(""));
-        let ran = Ran::of(command.env("PORTOLAN_ADDRESS", self.east.addresses().admin.to_string())).await;
+        let ran = self.command(line).await;
         (ran.status == 0, ran.out + &ran.err)
     }
 }
