@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, anyhow};
 use portolan_topology::diagnostic::nearest;
+use portolan_topology::document;
 use portolan_topology::topology::FullTopology;
 use tokio::runtime::Runtime;
 use tokio::time::Instant;
@@ -210,7 +211,15 @@ fn load(given: &str, arguments: &Arguments) -> Result<(Experiment, FullTopology)
             Some((file, text)) => (file.to_owned(), text.to_owned()),
             None => {
                 let path = Path::new(&file).parent().unwrap_or(Path::new("")).join(own);
-                (path.display().to_string(), read(&path)?)
+                let (name, scenario) = (path.display().to_string(), document::parse_one(&file, &text)?);
+                if let Some((error, field)) = path.metadata().err().zip(scenario.text_at(&["spec", "topology"])) {
+                    let mut report = scenario.report();
+                    report
+                        .error(field.span, format!("cannot read {name}: {error}"))
+                        .expected("a path relative to this file, or --topology FILE");
+                    report.finish()?;
+                }
+                (name, read(&path)?)
             }
         },
         (None, None) => {
@@ -229,5 +238,5 @@ fn load(given: &str, arguments: &Arguments) -> Result<(Experiment, FullTopology)
 
 pub(crate) fn read(path: &Path) -> anyhow::Result<String> {
     let bytes = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
-    Ok(portolan_topology::document::decode(&path.display().to_string(), &bytes)?.into_owned())
+    Ok(document::decode(&path.display().to_string(), &bytes)?.into_owned())
 }

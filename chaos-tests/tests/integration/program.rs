@@ -169,6 +169,16 @@ fn a_missing_file_is_named() {
     }
 }
 
+#[test]
+fn a_missing_topology_is_reported_where_the_scenario_names_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("mine.yaml");
+    std::fs::write(&file, "kind: Scenario\nspec:\n  topology: gone.yaml\n").unwrap();
+    let (status, message) = status_and_stderr(&chaos(&["run", file.to_str().unwrap()]));
+    assert_eq!(status, Some(1));
+    assert!(message.contains("mine.yaml:3:13: cannot read") && message.contains("relative to this file"), "{message}");
+}
+
 const TOPOLOGY: &str = "\
 apiVersion: portolan.dev/v1alpha1
 kind: Topology
