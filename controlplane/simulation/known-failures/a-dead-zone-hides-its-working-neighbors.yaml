@@ -1,0 +1,39 @@
+# CallsSucceed: with Enforce, a trial in a region with one dead zone ends in a tie. The origin's 30% errors then count as healthy.
+seed: 300214
+clusters:
+  - {"region":0,"replicas":1,"voter":true,"network":0}
+  - {"region":1,"replicas":2,"voter":true,"network":0}
+  - {"region":0,"replicas":1,"voter":true,"network":0}
+steps:
+  - {"wait":0,"event":{"Latency":{"milliseconds":20}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":0,"pods":2}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":1,"pods":1}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":2,"pods":3}}}
+  - {"wait":0,"event":{"Scale":{"service":"feed.shop","cluster":0,"pods":1}}}
+  - {"wait":0,"event":{"Scale":{"service":"feed.shop","cluster":1,"pods":1}}}
+  - {"wait":0,"event":{"Scale":{"service":"feed.shop","cluster":2,"pods":1}}}
+  - {"wait":0,"event":{"Call":{"client":0,"call":{"cluster":2,"zone":1,"service":"cart.shop","name":"ClusterLocal","port":0,"delta":true},"rate":50}}}
+  - {"wait":0,"event":{"Call":{"client":1,"call":{"cluster":1,"zone":0,"service":"cart.shop","name":"Ingress","port":0,"deadline":300},"rate":100}}}
+  - {"wait":0,"event":{"Call":{"client":2,"call":{"cluster":2,"zone":0,"service":"cart.shop","name":"Pod","port":0,"delta":true,"streams":3},"rate":200}}}
+  - {"wait":0,"event":{"Call":{"client":3,"call":{"cluster":1,"zone":0,"service":"cart.shop","name":"Pod","port":1},"rate":50}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Policy":{"at":0,"target":{"Namespace":"shop"},"policy":{"quick_failback":false,"enforce":true}}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart-canary.shop","cluster":0,"pods":1}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart-canary.shop","cluster":1,"pods":1}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart-canary.shop","cluster":2,"pods":1}}}
+  - {"wait":0,"event":{"Route":{"service":"cart.shop","route":{"canary_percent":20,"primary":true}}}}
+  - {"wait":0,"event":{"Pods":{"service":null,"scope":{"Zone":[0,0]},"state":"Failing"}}}
+  - {"wait":0,"event":{"Policy":{"at":2,"target":{"Namespace":"shop"},"policy":{"quick_failback":false,"enforce":true}}}}
+  - {"wait":0,"event":{"Pods":{"service":null,"scope":{"Region":1},"state":"Flaky"}}}
+  - {"wait":5,"event":{"Pods":{"service":null,"scope":{"Zone":[1,1]},"state":"Unready"}}}
+  - {"wait":1,"event":{"Port":{"service":"cart.shop","cluster":2,"target":null}}}
+  - {"wait":12,"event":{"Port":{"service":"cart.shop","cluster":0,"target":null}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":12,"event":{"Port":{"service":"feed.shop","cluster":1,"target":null}}}
+  - {"wait":12,"event":{"Port":{"service":"feed.shop","cluster":1,"target":null}}}
+  - {"wait":0,"event":{"Port":{"service":"cart.shop","cluster":2,"target":9081}}}
+  - {"wait":2,"event":{"Port":{"service":"cart.shop","cluster":1,"target":9081}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":"Heal"}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Renew":{"cluster":1}}}

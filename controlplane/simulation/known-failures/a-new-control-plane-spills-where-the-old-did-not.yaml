@@ -1,0 +1,44 @@
+# Current: with a capacity, a new control plane spreads a client over two zones, and the old one kept it in one.
+seed: 300455
+clusters:
+  - {"region":0,"replicas":2,"voter":true,"network":0}
+  - {"region":1,"replicas":3,"voter":true,"network":0,"one_zone":true}
+  - {"region":2,"replicas":1,"voter":true,"network":0}
+  - {"region":0,"replicas":1,"voter":false,"network":0}
+steps:
+  - {"wait":0,"event":{"Latency":{"milliseconds":2}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":0,"pods":2}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":1,"pods":2}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":2,"pods":1}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":3,"pods":1}}}
+  - {"wait":0,"event":{"Call":{"client":0,"call":{"cluster":2,"zone":1,"service":"cart.shop","name":"Short","port":1,"delta":true},"rate":50}}}
+  - {"wait":0,"event":{"Call":{"client":1,"call":{"cluster":2,"zone":0,"service":"cart.shop","name":"Namespaced","port":0,"delta":true,"streams":3},"rate":50}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Policy":{"at":0,"target":{"Namespace":"shop"},"policy":{"quick_failback":true}}}}
+  - {"wait":0,"event":{"Policy":{"at":1,"target":{"Port":["cart.shop",0]},"policy":{"allowed_regions":[2],"quick_failback":true}}}}
+  - {"wait":2,"event":{"ClockStep":{"cluster":2,"seconds":30}}}
+  - {"wait":10,"event":"Heal"}
+  - {"wait":0,"event":{"Port":{"service":"cart.shop","cluster":2,"target":null}}}
+  - {"wait":1,"event":{"Port":{"service":"cart.shop","cluster":1,"target":null}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"FillDisk":{"cluster":3,"replica":0}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":1,"event":{"Port":{"service":"cart.shop","cluster":2,"target":9181}}}
+  - {"wait":0,"event":{"Port":{"service":"cart.shop","cluster":2,"target":null}}}
+  - {"wait":0,"event":{"Port":{"service":"cart.shop","cluster":2,"target":null}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":12,"event":{"Drain":{"at":1,"drain":{"scope":{"Region":1},"service":"cart.shop","percent":50,"local":true,"seconds":null}}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":12,"event":{"Isolate":{"cluster":0,"replica":0}}}
+  - {"wait":2,"event":{"Policy":{"at":0,"target":{"Namespace":"shop"},"policy":{"allowed_regions":[2,0],"capacity":30,"warmup":10,"retries":1,"quick_failback":true}}}}
+  - {"wait":1,"event":{"Policy":{"at":2,"target":{"Namespace":"shop"},"policy":{"capacity":30,"warmup":4,"quick_failback":true}}}}
+  - {"wait":2,"event":{"Source":{"cluster":0,"fault":"Stale"}}}
+  - {"wait":1,"event":{"Source":{"cluster":1,"fault":"Empty"}}}
+  - {"wait":12,"event":{"ClockStep":{"cluster":2,"seconds":-3600}}}
+  - {"wait":5,"event":{"Policy":{"at":0,"target":{"Service":"cart.shop"},"policy":{"stay_within":"Boundary","allowed_regions":[2],"quick_failback":true}}}}
+  - {"wait":1,"event":{"FillDisk":{"cluster":2,"replica":0}}}
+  - {"wait":12,"event":{"Source":{"cluster":2,"fault":"Stale"}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":"Heal"}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Renew":{"cluster":2}}}

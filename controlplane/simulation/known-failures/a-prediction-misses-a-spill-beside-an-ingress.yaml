@@ -1,0 +1,48 @@
+# WhatIf: with a capacity, ingress and cluster-local calls from one zone are spread more widely than predicted.
+seed: 300691
+clusters:
+  - {"region":0,"replicas":2,"voter":true,"network":0,"hand_written":true}
+  - {"region":1,"replicas":2,"voter":true,"network":1,"hand_written":true}
+  - {"region":0,"replicas":2,"voter":true,"network":0,"hand_written":true}
+steps:
+  - {"wait":0,"event":{"Latency":{"milliseconds":20}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":0,"pods":1}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":1,"pods":2}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":2,"pods":2}}}
+  - {"wait":0,"event":{"Scale":{"service":"feed.shop","cluster":0,"pods":1}}}
+  - {"wait":0,"event":{"Scale":{"service":"feed.shop","cluster":1,"pods":3}}}
+  - {"wait":0,"event":{"Scale":{"service":"feed.shop","cluster":2,"pods":3}}}
+  - {"wait":0,"event":{"Call":{"client":0,"call":{"cluster":1,"zone":0,"service":"feed.shop","name":"Ingress","port":0},"rate":200}}}
+  - {"wait":0,"event":{"Call":{"client":1,"call":{"cluster":0,"zone":1,"service":"feed.shop","name":"Ingress","port":1},"rate":50}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Policy":{"at":0,"target":{"Namespace":"shop"},"policy":{"quick_failback":true}}}}
+  - {"wait":25,"event":{"Rollout":{"service":"feed.shop","cluster":1}}}
+  - {"wait":10,"event":"Settle"}
+  - {"wait":2,"event":"Heal"}
+  - {"wait":12,"event":{"Rehearse":{"scope":{"Cluster":0},"lose":false}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Policy":{"at":1,"target":{"Service":"feed.shop"},"policy":{"capacity":50,"quick_failback":true}}}}
+  - {"wait":2,"event":{"Limit":{"service":"feed.shop","limit":{"per_second":50,"reported":false}}}}
+  - {"wait":2,"event":{"Call":{"client":2,"call":{"cluster":0,"zone":1,"service":"feed.shop","name":"ClusterLocal","port":1},"rate":100}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":12,"event":"Heal"}
+  - {"wait":5,"event":{"Rehearse":{"scope":{"Zone":[1,0]},"lose":false}}}
+  - {"wait":0,"event":"Heal"}
+  - {"wait":0,"event":{"Ramp":{"scope":{"Zone":[0,1]},"seconds":120,"restart":[0,"PowerCut"]}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":1,"event":{"Envoys":{"scope":{"Zone":[1,1]},"state":"Running"}}}
+  - {"wait":10,"event":"Heal"}
+  - {"wait":1,"event":{"Drain":{"at":0,"drain":{"scope":{"Cluster":0},"service":null,"percent":100,"local":false,"seconds":null}}}}
+  - {"wait":12,"event":{"Export":{"namespace":"shop","cluster":0,"exported":false}}}
+  - {"wait":1,"event":"Heal"}
+  - {"wait":12,"event":{"Rehearse":{"scope":{"Zone":[0,1]},"lose":false}}}
+  - {"wait":1,"event":{"Envoys":{"scope":{"Cluster":0},"state":"Silent"}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":1,"event":{"Drains":[[0,{"scope":{"Cluster":1},"service":"feed.shop","percent":100,"local":false,"seconds":null}],[0,{"scope":{"Cluster":1},"service":"feed.shop","percent":100,"local":false,"seconds":null}]]}}
+  - {"wait":1,"event":{"Export":{"namespace":"shop","cluster":0,"exported":false}}}
+  - {"wait":2,"event":"Heal"}
+  - {"wait":12,"event":{"Rehearse":{"scope":{"Cluster":1},"lose":true}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":"Heal"}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Renew":{"cluster":0}}}

@@ -1,0 +1,53 @@
+# WhatIf: with a capacity and calls to a Pod's name, a drain spills a fifth of a cluster-local client's calls, and none were predicted.
+seed: 300438
+clusters:
+  - {"region":0,"replicas":1,"voter":true,"network":0}
+  - {"region":1,"replicas":1,"voter":true,"network":0}
+  - {"region":0,"replicas":3,"voter":true,"network":0,"one_zone":true}
+steps:
+  - {"wait":0,"event":{"Latency":{"milliseconds":20}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":0,"pods":2}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":1,"pods":1}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":2,"pods":1}}}
+  - {"wait":0,"event":{"Scale":{"service":"feed.shop","cluster":0,"pods":3}}}
+  - {"wait":0,"event":{"Scale":{"service":"feed.shop","cluster":1,"pods":2}}}
+  - {"wait":0,"event":{"Scale":{"service":"feed.shop","cluster":2,"pods":2}}}
+  - {"wait":0,"event":{"Call":{"client":0,"call":{"cluster":1,"zone":0,"service":"cart.shop","name":"Pod","port":0,"deadline":300},"rate":200}}}
+  - {"wait":0,"event":{"Call":{"client":1,"call":{"cluster":0,"zone":1,"service":"cart.shop","name":"Pod","port":1,"delta":true},"rate":200}}}
+  - {"wait":0,"event":{"Call":{"client":2,"call":{"cluster":1,"zone":1,"service":"cart.shop","name":"ClusterLocal","port":1,"delta":true},"rate":100}}}
+  - {"wait":0,"event":{"Call":{"client":3,"call":{"cluster":0,"zone":1,"service":"feed.shop","name":"Ingress","port":0,"streams":3},"rate":50}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Policy":{"at":0,"target":{"Namespace":"shop"},"policy":{"quick_failback":true}}}}
+  - {"wait":0,"event":{"Policy":{"at":1,"target":{"Namespace":"shop"},"policy":{"capacity":100,"quick_failback":true}}}}
+  - {"wait":12,"event":{"Suspend":{"at":0,"seconds":120}}}
+  - {"wait":0,"event":{"Drain":{"at":1,"drain":{"scope":{"Region":1},"service":"feed.shop","percent":100,"local":true,"seconds":null}}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":5,"event":"Heal"}
+  - {"wait":12,"event":{"Rehearse":{"scope":{"Cluster":1},"lose":false}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Edit":{"Network":{"cluster":1,"network":2}}}}
+  - {"wait":1,"event":{"Topology":{"cluster":0,"version":0}}}
+  - {"wait":1,"event":"Heal"}
+  - {"wait":12,"event":{"Rehearse":{"scope":{"Region":0},"lose":true}}}
+  - {"wait":1,"event":{"Pods":{"service":"cart-canary.shop","scope":{"Zone":[0,1]},"state":"Flaky"}}}
+  - {"wait":12,"event":{"Pods":{"service":null,"scope":{"Cluster":1},"state":"Flaky"}}}
+  - {"wait":10,"event":"Heal"}
+  - {"wait":0,"event":{"Edit":{"List":{"scope":{"Zone":[1,1]},"listed":true}}}}
+  - {"wait":0,"event":{"Topology":{"cluster":0,"version":0}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":1,"event":{"Pods":{"service":"cart.shop","scope":{"Zone":[1,0]},"state":"Flaky"}}}
+  - {"wait":1,"event":{"SlowLink":{"between":[0,1],"milliseconds":400}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":12,"event":{"SlowLink":{"between":[0,1],"milliseconds":150}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":5,"event":{"Partition":{"from":0,"to":2,"one_way":true,"pods":true}}}
+  - {"wait":1,"event":{"Undrain":{"at":2,"scope":{"Region":1},"local":true}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Suspend":{"at":0,"seconds":30}}}
+  - {"wait":0,"event":{"Pods":{"service":"cart.shop","scope":{"Region":0},"state":"Flaky"}}}
+  - {"wait":12,"event":"Heal"}
+  - {"wait":1,"event":{"Rehearse":{"scope":{"Cluster":2},"lose":true}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":"Heal"}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Renew":{"cluster":1}}}

@@ -1,0 +1,52 @@
+# WhatIf: with a capacity, federated and cluster-local calls from one zone are spread more widely than predicted.
+seed: 300592
+clusters:
+  - {"region":0,"replicas":1,"voter":true,"network":0}
+  - {"region":1,"replicas":1,"voter":false,"network":0}
+  - {"region":0,"replicas":1,"voter":false,"network":0}
+  - {"region":1,"replicas":1,"voter":false,"network":0}
+steps:
+  - {"wait":0,"event":{"Latency":{"milliseconds":20}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":0,"pods":3}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":1,"pods":1}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":2,"pods":1}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":3,"pods":2}}}
+  - {"wait":0,"event":{"Scale":{"service":"feed.shop","cluster":0,"pods":3}}}
+  - {"wait":0,"event":{"Scale":{"service":"feed.shop","cluster":1,"pods":1}}}
+  - {"wait":0,"event":{"Scale":{"service":"feed.shop","cluster":2,"pods":2}}}
+  - {"wait":0,"event":{"Scale":{"service":"feed.shop","cluster":3,"pods":2}}}
+  - {"wait":0,"event":{"Call":{"client":0,"call":{"cluster":1,"zone":0,"service":"cart.shop","name":"Clusterset","port":1},"rate":100}}}
+  - {"wait":0,"event":{"Call":{"client":1,"call":{"cluster":2,"zone":0,"service":"cart.shop","name":"Ingress","port":0},"rate":50}}}
+  - {"wait":0,"event":{"Call":{"client":2,"call":{"cluster":1,"zone":0,"service":"cart.shop","name":"ClusterLocal","port":0,"delta":true},"rate":200}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Policy":{"at":0,"target":{"Namespace":"shop"},"policy":{"quick_failback":true,"enforce":true}}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart-canary.shop","cluster":0,"pods":1}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart-canary.shop","cluster":2,"pods":1}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart-canary.shop","cluster":3,"pods":0}}}
+  - {"wait":0,"event":{"Route":{"service":"cart.shop","route":{"canary_percent":20,"primary":true}}}}
+  - {"wait":0,"event":{"Suspend":{"at":2,"seconds":5}}}
+  - {"wait":12,"event":{"Drain":{"at":2,"drain":{"scope":{"Cluster":3},"service":"cart.shop","percent":50,"local":false,"seconds":null,"over":60}}}}
+  - {"wait":1,"event":{"Topology":{"cluster":2,"version":1}}}
+  - {"wait":0,"event":{"Topology":{"cluster":3,"version":1}}}
+  - {"wait":12,"event":{"Policy":{"at":0,"target":{"Service":"cart.shop"},"policy":{"allowed_regions":[1,0],"warmup":4,"quick_failback":true,"enforce":true}}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":5,"event":{"Topology":{"cluster":1,"version":3}}}
+  - {"wait":5,"event":{"Topology":{"cluster":2,"version":3}}}
+  - {"wait":1,"event":{"Topology":{"cluster":3,"version":3}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":5,"event":{"Policy":{"at":1,"target":{"Namespace":"shop"},"policy":{"stay_within":"Cluster","capacity":100,"quick_failback":true,"enforce":true}}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Topology":{"cluster":1,"version":1}}}
+  - {"wait":5,"event":{"Topology":{"cluster":2,"version":1}}}
+  - {"wait":10,"event":"Heal"}
+  - {"wait":12,"event":{"Topology":{"cluster":2,"version":0}}}
+  - {"wait":0,"event":"Heal"}
+  - {"wait":5,"event":{"Rehearse":{"scope":{"Region":1},"lose":false}}}
+  - {"wait":5,"event":{"Policy":{"at":1,"target":{"Namespace":"shop"},"policy":{"allowed_regions":[1,0],"capacity":100,"warmup":4,"quick_failback":true,"enforce":true}}}}
+  - {"wait":1,"event":{"Drain":{"at":2,"drain":{"scope":{"Zone":[0,1]},"service":"cart.shop","percent":100,"local":true,"seconds":null}}}}
+  - {"wait":5,"event":"Heal"}
+  - {"wait":0,"event":{"Rehearse":{"scope":{"Region":0},"lose":false}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":"Heal"}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Renew":{"cluster":1}}}

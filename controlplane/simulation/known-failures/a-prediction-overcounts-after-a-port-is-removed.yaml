@@ -1,0 +1,51 @@
+# WhatIf: after a routed service loses a port, it counts 568 calls a second where 325 are served.
+seed: 300519
+clusters:
+  - {"region":0,"replicas":1,"voter":true,"network":0,"one_zone":true}
+  - {"region":1,"replicas":3,"voter":true,"network":0}
+  - {"region":0,"replicas":1,"voter":true,"network":0}
+steps:
+  - {"wait":0,"event":{"Latency":{"milliseconds":20}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":0,"pods":1}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":1,"pods":1}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":2,"pods":1}}}
+  - {"wait":0,"event":{"Scale":{"service":"feed.shop","cluster":0,"pods":3}}}
+  - {"wait":0,"event":{"Scale":{"service":"feed.shop","cluster":1,"pods":2}}}
+  - {"wait":0,"event":{"Scale":{"service":"pay.bank","cluster":0,"pods":3}}}
+  - {"wait":0,"event":{"Scale":{"service":"pay.bank","cluster":1,"pods":3}}}
+  - {"wait":0,"event":{"Scale":{"service":"pay.bank","cluster":2,"pods":2}}}
+  - {"wait":0,"event":{"Call":{"client":0,"call":{"cluster":0,"zone":1,"service":"cart.shop","name":"Namespaced","port":1},"rate":50}}}
+  - {"wait":0,"event":{"Call":{"client":1,"call":{"cluster":0,"zone":1,"service":"cart.shop","name":"Namespaced","port":0,"deadline":300},"rate":50}}}
+  - {"wait":0,"event":{"Call":{"client":2,"call":{"cluster":0,"zone":0,"service":"cart.shop","name":"Namespaced","port":0,"deadline":300},"rate":200}}}
+  - {"wait":0,"event":{"Call":{"client":3,"call":{"cluster":0,"zone":1,"service":"cart.shop","name":"Pod","port":0,"deadline":300},"rate":100}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Scale":{"service":"cart-canary.shop","cluster":1,"pods":1}}}
+  - {"wait":0,"event":{"Route":{"service":"cart.shop","route":{"canary_percent":10,"primary":true}}}}
+  - {"wait":0,"event":{"Policy":{"at":0,"target":{"Service":"feed.shop"},"policy":{"retries":1,"quick_failback":false}}}}
+  - {"wait":0,"event":{"Port":{"service":"cart.shop","cluster":0,"target":null}}}
+  - {"wait":0,"event":{"Policy":{"at":0,"target":{"Port":["cart.shop",1]},"policy":{"stay_within":"Cluster","allowed_regions":[0,1],"retries":1,"quick_failback":false}}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":2,"event":"Heal"}
+  - {"wait":0,"event":{"Rehearse":{"scope":{"Zone":[0,0]},"lose":false}}}
+  - {"wait":5,"event":{"Policy":{"at":0,"target":{"Namespace":"bank"},"policy":{"quick_failback":false,"guards":true}}}}
+  - {"wait":12,"event":{"Policy":{"at":0,"target":{"Port":["feed.shop",1]},"policy":null}}}
+  - {"wait":1,"event":{"Restart":{"cluster":0,"replica":0,"how":"Wiped","seconds":10}}}
+  - {"wait":2,"event":"Settle"}
+  - {"wait":0,"event":{"Restart":{"cluster":0,"replica":0,"how":"RolledBack","seconds":1}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":1,"event":{"Policy":{"at":2,"target":{"Port":["cart.shop",1]},"policy":{"stay_within":"Boundary","capacity":1000,"retries":3,"quick_failback":false}}}}
+  - {"wait":1,"event":"Heal"}
+  - {"wait":12,"event":{"Rehearse":{"scope":{"Zone":[0,0]},"lose":true}}}
+  - {"wait":1,"event":{"Restart":{"cluster":1,"replica":0,"how":"Wiped","seconds":40}}}
+  - {"wait":12,"event":{"Restart":{"cluster":2,"replica":0,"how":"Wiped","seconds":40}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":12,"event":{"Recover":{"at":0}}}
+  - {"wait":1,"event":{"Port":{"service":"cart.shop","cluster":2,"target":9081}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":1,"event":{"Policy":{"at":0,"target":{"Namespace":"shop"},"policy":{"stay_within":"Boundary","allowed_regions":[0],"warmup":10,"quick_failback":false}}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":"Heal"}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Renew":{"cluster":0}}}

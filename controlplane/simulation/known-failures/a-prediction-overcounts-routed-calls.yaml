@@ -1,0 +1,49 @@
+# WhatIf: 30 s after a new route and a short fault, it counts 43 calls a second where 30 are served.
+seed: 300355
+clusters:
+  - {"region":0,"replicas":3,"voter":true,"network":0,"one_zone":true}
+  - {"region":1,"replicas":2,"voter":true,"network":1,"one_zone":true}
+  - {"region":2,"replicas":2,"voter":true,"network":0}
+steps:
+  - {"wait":0,"event":{"Latency":{"milliseconds":2}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":0,"pods":3}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":1,"pods":1}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":2,"pods":1}}}
+  - {"wait":0,"event":{"Scale":{"service":"feed.shop","cluster":0,"pods":1}}}
+  - {"wait":0,"event":{"Scale":{"service":"feed.shop","cluster":1,"pods":3}}}
+  - {"wait":0,"event":{"Scale":{"service":"feed.shop","cluster":2,"pods":2}}}
+  - {"wait":0,"event":{"Call":{"client":0,"call":{"cluster":0,"zone":0,"service":"feed.shop","name":"Namespaced","port":1,"delta":true,"streams":3},"rate":100}}}
+  - {"wait":0,"event":{"Call":{"client":1,"call":{"cluster":2,"zone":1,"service":"feed.shop","name":"Namespaced","port":1},"rate":50}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Policy":{"at":0,"target":{"Namespace":"shop"},"policy":{"quick_failback":true}}}}
+  - {"wait":0,"event":{"Scale":{"service":"feed-canary.shop","cluster":0,"pods":1}}}
+  - {"wait":0,"event":{"Scale":{"service":"feed-canary.shop","cluster":1,"pods":1}}}
+  - {"wait":0,"event":{"Scale":{"service":"feed-canary.shop","cluster":2,"pods":0}}}
+  - {"wait":0,"event":{"Route":{"service":"feed.shop","route":{"canary_percent":40,"primary":true}}}}
+  - {"wait":0,"event":{"Pods":{"service":null,"scope":{"Zone":[2,1]},"state":"Failing"}}}
+  - {"wait":0,"event":{"Policy":{"at":2,"target":{"Port":["feed.shop",1]},"policy":{"warmup":10,"retries":1,"quick_failback":true}}}}
+  - {"wait":1,"event":"Heal"}
+  - {"wait":0,"event":{"Rehearse":{"scope":{"Region":1},"lose":true}}}
+  - {"wait":10,"event":"Heal"}
+  - {"wait":5,"event":"Heal"}
+  - {"wait":0,"event":{"Rehearse":{"scope":{"Cluster":0},"lose":true}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Pods":{"service":null,"scope":{"Zone":[2,0]},"state":"Unready"}}}
+  - {"wait":0,"event":{"Isolate":{"cluster":0,"replica":0}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":2,"event":{"FillDisk":{"cluster":0,"replica":1}}}
+  - {"wait":0,"event":{"Backup":{"at":0}}}
+  - {"wait":2,"event":{"Pods":{"service":"feed.shop","scope":{"Zone":[0,0]},"state":"Healthy"}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Isolate":{"cluster":2,"replica":0}}}
+  - {"wait":0,"event":"Heal"}
+  - {"wait":0,"event":{"Rehearse":{"scope":{"Zone":[2,1]},"lose":false}}}
+  - {"wait":12,"event":{"Pods":{"service":"feed.shop","scope":{"Cluster":0},"state":"Healthy"}}}
+  - {"wait":2,"event":"Heal"}
+  - {"wait":5,"event":{"Rehearse":{"scope":{"Cluster":0},"lose":true}}}
+  - {"wait":0,"event":{"Pods":{"service":null,"scope":{"Zone":[0,0]},"state":"Refusing"}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":"Heal"}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Renew":{"cluster":0}}}

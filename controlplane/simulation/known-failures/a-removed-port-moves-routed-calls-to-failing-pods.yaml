@@ -1,0 +1,48 @@
+# CallsSucceed: a removed port takes calls from a route's backend to the service itself, whose paths have no verdicts yet.
+seed: 300077
+clusters:
+  - {"region":0,"replicas":1,"voter":true,"network":0}
+  - {"region":1,"replicas":1,"voter":true,"network":0}
+  - {"region":2,"replicas":1,"voter":true,"network":0}
+steps:
+  - {"wait":0,"event":{"Latency":{"milliseconds":2}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":0,"pods":1}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":1,"pods":2}}}
+  - {"wait":0,"event":{"Scale":{"service":"feed.shop","cluster":0,"pods":1}}}
+  - {"wait":0,"event":{"Scale":{"service":"feed.shop","cluster":1,"pods":1}}}
+  - {"wait":0,"event":{"Scale":{"service":"feed.shop","cluster":2,"pods":2}}}
+  - {"wait":0,"event":{"Scale":{"service":"pay.bank","cluster":0,"pods":3}}}
+  - {"wait":0,"event":{"Scale":{"service":"pay.bank","cluster":1,"pods":3}}}
+  - {"wait":0,"event":{"Scale":{"service":"pay.bank","cluster":2,"pods":2}}}
+  - {"wait":0,"event":{"Call":{"client":0,"call":{"cluster":2,"zone":0,"service":"pay.bank","name":"Short","port":0},"rate":200}}}
+  - {"wait":0,"event":{"Call":{"client":1,"call":{"cluster":2,"zone":0,"service":"pay.bank","name":"Clusterset","port":0},"rate":50}}}
+  - {"wait":0,"event":{"Call":{"client":2,"call":{"cluster":1,"zone":1,"service":"pay.bank","name":"Clusterset","port":1,"delta":true},"rate":50}}}
+  - {"wait":0,"event":{"Call":{"client":3,"call":{"cluster":1,"zone":0,"service":"pay.bank","name":"Ingress","port":0},"rate":200}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Policy":{"at":0,"target":{"Namespace":"shop"},"policy":{"quick_failback":true}}}}
+  - {"wait":0,"event":{"Policy":{"at":0,"target":{"Namespace":"bank"},"policy":{"quick_failback":true}}}}
+  - {"wait":0,"event":{"Scale":{"service":"pay-canary.bank","cluster":0,"pods":1}}}
+  - {"wait":0,"event":{"Scale":{"service":"pay-canary.bank","cluster":2,"pods":1}}}
+  - {"wait":0,"event":{"Route":{"service":"pay.bank","route":{"canary_percent":0,"primary":true}}}}
+  - {"wait":0,"event":{"Pods":{"service":null,"scope":{"Region":2},"state":"Failing"}}}
+  - {"wait":25,"event":{"Surge":{"service":"pay.bank","cluster":1,"pods":6}}}
+  - {"wait":10,"event":"Settle"}
+  - {"wait":2,"event":{"Suspend":{"at":2,"seconds":5}}}
+  - {"wait":1,"event":{"Pods":{"service":"feed.shop","scope":{"Cluster":0},"state":"Healthy"}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Scale":{"service":"cart-canary.shop","cluster":0,"pods":1}}}
+  - {"wait":2,"event":{"Scale":{"service":"cart-canary.shop","cluster":2,"pods":0}}}
+  - {"wait":1,"event":{"Route":{"service":"cart.shop","route":{"canary_percent":0,"primary":false}}}}
+  - {"wait":2,"event":{"Pods":{"service":null,"scope":{"Cluster":1},"state":"Failing"}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":5,"event":{"Port":{"service":"pay.bank","cluster":1,"target":null}}}
+  - {"wait":12,"event":{"Pods":{"service":"pay.bank","scope":{"Cluster":0},"state":"Failing"}}}
+  - {"wait":0,"event":{"Pods":{"service":"pay.bank","scope":{"Cluster":1},"state":"Failing"}}}
+  - {"wait":5,"event":{"Pods":{"service":"pay.bank","scope":{"Cluster":2},"state":"Failing"}}}
+  - {"wait":1,"event":{"Restart":{"cluster":1,"replica":0,"how":"Wiped","seconds":3}}}
+  - {"wait":1,"event":"Settle"}
+  - {"wait":10,"event":"Heal"}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":"Heal"}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Renew":{"cluster":1}}}

@@ -1,0 +1,40 @@
+# CallsSucceed: a wiped voter waits for policy, so its client keeps an assignment without ready pods after they have recovered.
+seed: 300100
+clusters:
+  - {"region":0,"replicas":1,"voter":true,"network":0}
+  - {"region":1,"replicas":1,"voter":false,"network":0}
+steps:
+  - {"wait":0,"event":{"Latency":{"milliseconds":20}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":0,"pods":2}}}
+  - {"wait":0,"event":{"Scale":{"service":"feed.shop","cluster":0,"pods":2}}}
+  - {"wait":0,"event":{"Scale":{"service":"feed.shop","cluster":1,"pods":2}}}
+  - {"wait":0,"event":{"Call":{"client":0,"call":{"cluster":0,"zone":1,"service":"cart.shop","name":"Clusterset","port":0,"streams":3},"rate":200}}}
+  - {"wait":0,"event":{"Call":{"client":1,"call":{"cluster":0,"zone":1,"service":"cart.shop","name":"Ingress","port":1},"rate":100}}}
+  - {"wait":0,"event":{"Call":{"client":2,"call":{"cluster":1,"zone":0,"service":"cart.shop","name":"Pod","port":0,"delta":true,"deadline":300},"rate":100}}}
+  - {"wait":0,"event":{"Call":{"client":3,"call":{"cluster":1,"zone":1,"service":"cart.shop","name":"Short","port":1},"rate":50}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Policy":{"at":0,"target":{"Namespace":"shop"},"policy":{"quick_failback":true}}}}
+  - {"wait":1,"event":"Settle"}
+  - {"wait":2,"event":{"Misbehave":{"client":0,"how":"Exaggerates"}}}
+  - {"wait":0,"event":{"Pods":{"service":"cart.shop","scope":{"Cluster":0},"state":"Unready"}}}
+  - {"wait":0,"event":{"Pods":{"service":"cart.shop","scope":{"Cluster":1},"state":"Unready"}}}
+  - {"wait":5,"event":{"Leave":{"client":2}}}
+  - {"wait":12,"event":{"Call":{"client":2,"call":{"cluster":1,"zone":0,"service":"cart.shop","name":"Pod","port":0,"delta":true,"deadline":300},"rate":100}}}
+  - {"wait":1,"event":"Settle"}
+  - {"wait":1,"event":{"Restart":{"cluster":0,"replica":0,"how":"Kill","seconds":3}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":12,"event":{"Restart":{"cluster":0,"replica":0,"how":"Wiped","seconds":30}}}
+  - {"wait":0,"event":"Heal"}
+  - {"wait":0,"event":{"Rehearse":{"scope":{"Region":0},"lose":true}}}
+  - {"wait":2,"event":{"Call":{"client":4,"call":{"cluster":1,"zone":1,"service":"cart.shop","name":"Short","port":1},"rate":100}}}
+  - {"wait":1,"event":"Settle"}
+  - {"wait":2,"event":{"Misbehave":{"client":3,"how":"Stalls"}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":12,"event":{"Pods":{"service":"cart.shop","scope":{"Cluster":0},"state":"Refusing"}}}
+  - {"wait":2,"event":{"Pods":{"service":"cart.shop","scope":{"Cluster":1},"state":"Refusing"}}}
+  - {"wait":5,"event":{"Restart":{"cluster":1,"replica":0,"how":"Wiped","seconds":3}}}
+  - {"wait":5,"event":"Settle"}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":"Heal"}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Renew":{"cluster":1}}}
