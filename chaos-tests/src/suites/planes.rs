@@ -136,7 +136,8 @@ impl Planes {
     /// Starts processes and waits until they are ready.
     pub(super) async fn start(&mut self, planes: &[usize]) -> anyhow::Result<()> {
         self.spawn(planes)?;
-        self.fleet.planes_ready(planes, PATIENCE).await
+        self.fleet.planes_ready(planes, PATIENCE).await?;
+        self.check()
     }
 
     /// Starts the client of each region.
