@@ -118,7 +118,7 @@ impl Scope<'_> {
     }
 
     /// Whether a symptom follows from load that the planner places by a known capacity. A shift would only compete with it.
-    /// A learned capacity does not count, because only shifts correct it.
+    /// A capacity that this cluster has learned does not count, because only shifts correct it.
     pub(super) fn is_planned_load(&self, destination: &Locality, path: &Path, suspect: &Suspect) -> bool {
         let Some(Carries::RequestsPerSecond(room)) = self.planned(destination).map(|it| it.carries) else {
             return false;
