@@ -8,6 +8,7 @@ use super::tiers::{Group, TierGroups};
 const NOTHING: f64 = 1e-9;
 
 /// One source's load, by destination.
+#[derive(Clone)]
 pub(super) struct Allocation {
     /// Fractions (0 to 1) that sum to one, or all zero if no destination takes traffic.
     pub(super) shares: Vec<f64>,

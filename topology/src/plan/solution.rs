@@ -105,7 +105,7 @@ impl<'a> Solution<'a> {
         solution
     }
 
-    /// Adds the requests per second, by source, to the service's cluster-local name. They use capacity and cannot move.
+    /// Adds the requests per second, by source, to the service's cluster-local name. They take their room first.
     #[must_use]
     pub fn with_cluster_local(self, demand: &'a BTreeMap<Locality, f64>) -> Self {
         Self { cluster_local: Some(demand), solved: OnceLock::new(), ..self }
@@ -134,14 +134,15 @@ impl<'a> Solution<'a> {
         self.solved.get_or_init(|| {
             let sources = self.sources();
             let is_fixed = |source: &Source| self.feedback.fixed.contains(&source.locality.cluster);
-            let mut freedom: Vec<_> = sources.iter().map(|_| Freedom::Free).collect();
-            if !self.feedback.estimates.is_empty() && sources.iter().any(is_fixed) {
+            let as_configured = (!self.feedback.estimates.is_empty() && sources.iter().any(is_fixed)).then(|| {
                 let configured = Capacities::new(&self.world, &BTreeMap::new());
-                let (theirs, _) = solve(&self.world, &configured, &sources, freedom);
-                let pin = |(source, own)| if is_fixed(source) { Freedom::Pinned(own) } else { Freedom::Free };
-                freedom = sources.iter().zip(theirs).map(pin).collect();
-            }
-            let (allocations, Levels(levels)) = solve(&self.world, &self.capacities, &sources, freedom);
+                solve_names(&self.world, &configured, &sources, |_| Freedom::Free).0
+            });
+            let freedom = |at: usize| match as_configured.as_ref().filter(|_| is_fixed(&sources[at])) {
+                Some(allocations) => Freedom::Pinned(allocations[at].clone()),
+                None => Freedom::Free,
+            };
+            let (allocations, Levels(levels)) = solve_names(&self.world, &self.capacities, &sources, freedom);
             let load = load(&self.world, sources.iter().zip(&allocations));
             let (target, usable) = (self.world.target, &self.capacities.usable);
             let pressure = |(destination, level): (usize, f64)| match load[destination] / usable[destination] {
@@ -176,6 +177,22 @@ enum Freedom<'a> {
     Yielding(Allocation, &'a [bool]),
     /// Not at all: the others work around it.
     Pinned(Allocation),
+}
+
+/// Places the calls to the cluster-local name by themselves, as their own plans do, and the others around them.
+fn solve_names<'a>(
+    world: &World<'_>,
+    capacities: &Capacities,
+    sources: &[Source],
+    freedom: impl Fn(usize) -> Freedom<'a>,
+) -> (Vec<Allocation>, Levels) {
+    let federated = sources.partition_point(|source| !source.cluster_local);
+    let mut all = Vec::from_iter((0..sources.len()).map(freedom));
+    if federated < sources.len() {
+        let (local, _) = solve(world, capacities, &sources[federated..], all.split_off(federated));
+        all.extend(local.into_iter().map(Freedom::Pinned));
+    }
+    solve(world, capacities, sources, all)
 }
 
 /// The allocation of each source.

@@ -19,7 +19,7 @@ pub(super) struct Source {
     pub(super) locality: Locality,
     /// Requests per second, if known.
     pub(super) demand: Option<f64>,
-    /// Whether these are calls to the cluster-local name, which the solver does not move.
+    /// Whether these are calls to the cluster-local name, which stay in their cluster and make no room for others.
     pub(super) cluster_local: bool,
     pub(super) failover_order: FailoverOrder,
     /// The path limits by destination; empty if there are none.
@@ -126,7 +126,7 @@ impl Source {
         let weights = &capacities.supply(self.drains).weight;
         let ready = |destination: &usize| weights[*destination] > 0.0;
         let nearest = self.tiers().iter().find(|tier| tier.destinations().any(|destination| ready(&destination)));
-        let Some(nearest) = nearest.filter(|_| capacities.known && self.demand.is_some() && !self.cluster_local) else {
+        let Some(nearest) = nearest.filter(|_| capacities.known && self.demand.is_some()) else {
             return Rule::Readiness;
         };
         if nearest.destinations().filter(ready).all(|destination| capacities.is_configured(destination)) {

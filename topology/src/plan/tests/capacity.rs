@@ -219,10 +219,10 @@ fn loads_show_demand_without_any_capacity() {
 }
 
 #[test]
-fn cluster_local_demand_stays_and_takes_room_first() {
+fn cluster_local_demand_takes_room_first_and_spills_as_its_own_plan_does() {
     let mut world = World::new();
     world.configured(100.0).demand(ZONE, 1000.0);
-    for (rps, share, utilization) in [(600.0, 0.2, 0.8), (2000.0, 0.0, 2.0)] {
+    for (rps, share, utilization) in [(600.0, 0.2, 0.8), (1200.0, 0.0, 0.8), (4000.0, 0.0, 2.0)] {
         let local = BTreeMap::from([(locality(ZONE), rps)]);
         let solution = world.solution().with_cluster_local(&local);
         assert!((super::cases::share(&solution.plan(&world.client), &world.client) - share).abs() < 0.001);
