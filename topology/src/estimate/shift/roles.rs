@@ -46,7 +46,8 @@ impl Shift {
         self.kept(paths) == 0.0 && (self.signal() == Signal::Errors || self.symptom.calls.mostly_fail())
     }
 
-    /// Whether the receiver `to` has the symptom too. The receivers in one region pool their calls.
+    /// Whether the receiver `to` has the symptom too. The receivers in one region pool their calls, except those with a
+    /// worse fault of their own.
     pub(super) fn is_as_bad(&self, to: &Locality, here: Counts, receivers: &[Locality], paths: &PathMap) -> bool {
         let (signal, own) = (self.signal(), paths[to].run.calls);
         let is_bad = |calls: Counts| {
@@ -54,6 +55,7 @@ impl Shift {
             self.resembles(here, calls) >= P.decision && !here.against(calls, signal).is_worse(P.hint / 2.0)
         };
         let region = receivers.iter().filter(|other| other.region == to.region).map(|other| paths[other].run.calls);
+        let region = region.filter(|calls| here.mostly_fail() || calls.level(Signal::Errors) < P.total_failure);
         (is_bad(own) || (self.resembles(here, own) > -P.hint && is_bad(region.sum())))
             && !(signal == Signal::Errors && spares_a_caller(&self.origins(paths), &paths[to]))
     }
