@@ -92,7 +92,10 @@ impl Reach {
         let (first, longest) = (PROBE_EVERY.0, if urgent { FRESH } else { PROBE_EVERY.1 });
         let earlier = self.requested.filter(|(at, _)| now < *at + 2 * longest);
         let wait = |count: u32| first.saturating_mul(1 << count.saturating_sub(1).min(8)).min(longest);
-        if earlier.is_some_and(|(at, count)| now < at + wait(count)) {
+        // A probe from before the calls stopped does not tell why they did.
+        let is_outdated =
+            |at| now >= at + FRESH && self.is_idle(now) && self.last_success.is_some_and(|it| at <= it + REPORTED);
+        if earlier.is_some_and(|(at, count)| now < at + wait(count) && !is_outdated(at)) {
             return false;
         }
         self.requested = Some((now, earlier.map_or(1, |(_, count)| count + 1)));
