@@ -45,6 +45,9 @@ pub(super) struct Capacity {
     /// Whether the learned figure rests on one overload.
     #[serde(rename = "collapsed")]
     provisional: bool,
+    /// While it is stored: the age of a reported estimate, which a restart must not renew.
+    #[serde(skip_serializing_if = "is_default")]
+    age: Duration,
     #[serde(skip_serializing_if = "is_default")]
     measured: Measured,
 }
@@ -94,7 +97,9 @@ pub(super) struct Inflow {
 
 impl Stored for Capacity {
     fn stored(&self) -> Self {
-        Self { measured: Measured::default(), ..self.clone() }
+        let reported = self.estimate.filter(|it| it.source == CapacitySource::Reported);
+        let age = reported.map(|_| self.measured.at.saturating_sub(self.measured.reported.2).max(self.age));
+        Self { measured: Measured::default(), age: age.unwrap_or_default(), ..self.clone() }
     }
 }
 
@@ -206,7 +211,8 @@ impl Capacity {
     }
 
     pub(super) fn resume(&mut self, now: Duration) {
-        (self.measured.at, self.measured.carried.1, self.measured.reported.2) = (now, now, now);
+        (self.measured.at, self.measured.carried.1) = (now, now);
+        self.measured.reported.2 = now.saturating_sub(std::mem::take(&mut self.age));
         self.learned.iter_mut().for_each(|learned| learned.at = learned.at.min(now));
     }
 }

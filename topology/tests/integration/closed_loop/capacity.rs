@@ -104,6 +104,19 @@ fn one_zone_reports_saturation() {
 }
 
 #[test]
+fn a_restart_neither_drops_nor_renews_a_reported_capacity() {
+    each_seed(|seed| {
+        let mut run = with_queue(three_even_zones(seed, 500.0), 0.5);
+        run.world.zones[0].orca = true;
+        run.run(30.0).world.zones[0].orca = false;
+        run.run(90.0).restart();
+        expect!(run, run.run(20.0).feedback.estimates.len(), == 1);
+        expect!(run, run.run(20.0).feedback.estimates.len(), == 0);
+        Ok(())
+    });
+}
+
+#[test]
 fn uneven_and_noisy_callers_alone_move_nothing() {
     for orca in [false, true] {
         each_seed(|seed| {
