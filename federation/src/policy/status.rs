@@ -147,8 +147,8 @@ impl Outputs {
             next.progress.unjoined |= next.standing.group.replace(group).is_none();
             (next.standing.revision, next.replaces, next.machine) = (machine.policy().revision, replaces, machine);
         }
-        // Members before 0.1.3 report only whether they know a leader.
-        let cut_off = own.progress.unheard || (own.standing.leader.is_none() && own.standing.group.is_some());
+        // Members before 0.1.3 report only whether they know a leader. On a slow link, a new member may hear one and never join.
+        let cut_off = own.progress.unheard || (own.standing.leader.is_none() && next.standing.group.is_some());
         self.cut_off.send_if_modified(|before| std::mem::replace(before, cut_off) != cut_off);
         self.send(next);
     }
