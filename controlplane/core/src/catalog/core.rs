@@ -132,9 +132,10 @@ impl Core {
     }
 
     /// When answers stop waiting for policy. A replica with stored policy waits only as long as a new client can, because a
-    /// cluster that is down or in another Raft group may report a revision that never arrives.
+    /// cluster that is down or in another Raft group may report a revision that never arrives. So does one whose own group has no writes.
     fn policy_deadline(&self) -> Duration {
-        self.started + if self.stored_revision == 0 { SETTLE } else { FIRST_ANSWER }
+        let is_empty = self.inputs().policy.as_ref().is_some_and(|it| it.revision == 0);
+        self.started + if self.stored_revision == 0 && !is_empty { SETTLE } else { FIRST_ANSWER }
     }
 
     /// The planner's inputs.
