@@ -106,7 +106,13 @@ fn is_broken_alone(stable: &Plan, own: &Plan) -> bool {
         let lost_zone = theirs.ready == 0 && at_home(own).any(|it| it.locality == theirs.locality);
         lost_zone || (leaves && theirs.ready < theirs.total)
     });
-    at_home(own).all(|it| it.ready == 0) && own.omitted.iter().all(|it| it.cluster != *home) && !shares_fault
+    // The calls that only test its paths do not keep the stable backend at home.
+    let has_left = at_home(stable).all(|it| it.share == 0.0 || is_limited(it))
+        && at_home(stable).map(|it| it.share).sum::<f64>() < 0.5;
+    at_home(own).all(|it| it.ready == 0)
+        && own.omitted.iter().all(|it| it.cluster != *home)
+        && !shares_fault
+        && !has_left
 }
 
 /// Whether an entry of the canary's own plan may take calls. A drained one may until the stable backend has left too.
@@ -130,12 +136,16 @@ fn is_avoided(locality: &Locality, stable: &Plan) -> bool {
     let siblings = || in_use(stable).filter(|it| it.locality.cluster == locality.cluster);
     let cluster: f64 = siblings().map(|it| it.share).sum();
     stable.priorities.iter().flatten().filter(|it| it.locality == *locality && it.ready > 0).any(|it| {
-        let is_limited = matches!(it.because, Reason::Full { demand: None, .. } | Reason::NothingReady);
-        // A drain replaces that reason. But it would not move calls to a farther zone that it covers too.
+        // A drain hides a limit. But it would not move calls to a farther zone that it covers too.
         let is_passed_over =
             is_drained(it) && siblings().any(|to| is_drained(to) && to.tier > it.tier && to.share > it.share);
-        (is_limited || is_passed_over) && it.share < cluster / 2.0
+        (is_limited(it) || is_passed_over) && it.share < cluster / 2.0
     })
+}
+
+/// Whether a fault keeps its share down.
+fn is_limited(entry: &PlannedLocality) -> bool {
+    matches!(entry.because, Reason::Full { demand: None, .. } | Reason::NothingReady)
 }
 
 fn is_drained(entry: &PlannedLocality) -> bool {
