@@ -104,6 +104,7 @@ impl<N: Ord + Clone + From<NameScope>> Meter<N> {
     /// Like [`Meter::update`], but returns the service of each series that has changed.
     pub fn changes(&mut self, rates: Rates<N>, now: Duration) -> Vec<ServiceId> {
         let elapsed = now.saturating_sub(std::mem::replace(&mut self.updated, now));
+        self.release_moved(&rates, now);
         let (mut changed, mut rates, mut new) = (Vec::new(), rates.into_iter().peekable(), Vec::new());
         self.series.retain(|key, series| {
             new.extend(std::iter::from_fn(|| rates.next_if(|(next, _)| next < key)));
@@ -119,6 +120,23 @@ impl<N: Ord + Clone + From<NameScope>> Meter<N> {
         changed.extend(new.iter().map(|(key, _)| key.0.clone()));
         self.series.extend(new.into_iter().map(|(key, rate)| (key, Series::new(rate, now))));
         changed
+    }
+
+    /// Lets a zone's saved demand fall once the missing calls go to services that had none, as after a change of route.
+    fn release_moved(&mut self, rates: &Rates<N>, now: Duration) {
+        let mut missing: BTreeMap<Option<ZoneName>, f64> = BTreeMap::new();
+        for (key, series) in self.series.iter().filter(|(_, series)| now < series.held_until) {
+            let lack = (series.average - rates.get(key).unwrap_or(&0.0)).max(0.0);
+            *missing.entry(key.1.clone()).or_default() += lack;
+        }
+        for (zone, missing) in missing {
+            let is_new =
+                |key: &DemandKey<N>| key.1 == zone && self.series.get(key).is_none_or(|it| now >= it.held_until);
+            let new: f64 = rates.iter().filter(|(key, _)| is_new(key)).map(|(_, rate)| rate).sum();
+            if (new - missing).abs() < STEP * missing {
+                self.series.iter_mut().filter(|(key, _)| key.1 == zone).for_each(|(_, it)| it.held_until = now);
+            }
+        }
     }
 
     /// The demand to publish.

@@ -1,4 +1,4 @@
-# WhatIf: a route changes while the only replica restarts. For 23 s, the saved demand of the old backend counts beside the new one's.
+# A route changes while the only replica restarts. The saved demand of the old backend must not count beside that of the new one.
 seed: 300039
 clusters:
   - {"region":0,"replicas":1,"voter":true,"network":0}
