@@ -59,10 +59,18 @@ pub fn success(flows: &[Flow<'_>]) -> f64 {
     flows.iter().map(|flow| flow.share * flow.response.success).sum()
 }
 
-/// The mean number of attempts of a call.
-pub fn attempts(flows: &[Flow<'_>]) -> f64 {
-    let (failed, retries) = (1.0 - success(flows), flows.first().map_or(0, |flow| flow.backend.retries));
-    (0..=retries).map(|retry| failed.powi(retry.cast_signed())).sum()
+/// Adds retries, which stay with the backend of the first attempt. Shares become fractions of the returned multiple of the calls.
+pub fn add_retries(flows: &mut [Flow<'_>]) -> f64 {
+    let mut most = 1.0_f64;
+    for own in flows.chunk_by_mut(|a, b| std::ptr::eq(a.backend, b.backend)) {
+        let Backend { share, retries, .. } = *own[0].backend;
+        let failed = if share > 0.0 { 1.0 - success(own) / share } else { 0.0 };
+        let attempts: f64 = (0..=retries).map(|retry| failed.powi(retry.cast_signed())).sum();
+        own.iter_mut().for_each(|flow| flow.share *= attempts);
+        most = most.max(attempts);
+    }
+    flows.iter_mut().for_each(|flow| flow.share /= most);
+    most
 }
 
 /// A client or Envoy in `cluster` that passes a call on.

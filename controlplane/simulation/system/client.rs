@@ -12,7 +12,7 @@ use envoy_types::pb::google::protobuf::{Struct, Value};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::balancer::{attempts, flows};
+use super::balancer::{add_retries, flows};
 use super::net::ClusterNet;
 use super::resources::{Backend, Group, Resources};
 use super::tally::{Chance, Forwarded, Tally};
@@ -81,8 +81,8 @@ impl Client {
     /// The calls that it sends to each pod in a second, with retries.
     pub fn loads(&self, world: &World) -> Vec<(IpAddr, f64)> {
         let backends = self.state.backends.borrow();
-        let flows = flows(world, &self.call, &backends);
-        let rate = f64::from(self.rate.get()) * attempts(&flows);
+        let mut flows = flows(world, &self.call, &backends);
+        let rate = f64::from(self.rate.get()) * add_retries(&mut flows);
         flows.iter().flat_map(|flow| flow.landings()).map(|(pod, share)| (pod, rate * share)).collect()
     }
 
@@ -138,9 +138,9 @@ impl Client {
 
     fn make_calls(&self, seconds: u64) -> Vec<ClusterStats> {
         let (world, backends, mut tally) = (self.net.world.lock(), self.state.backends.borrow(), Tally::default());
-        let flows = flows(&world, &self.call, &backends);
+        let mut flows = flows(&world, &self.call, &backends);
         // Stock clients report retries as calls.
-        let calls = ((seconds * u64::from(self.rate.get())) as f64 * attempts(&flows)).round() as u64;
+        let calls = ((seconds * u64::from(self.rate.get())) as f64 * add_retries(&mut flows)).round() as u64;
         tally.call(&flows, (calls, seconds), &mut self.forwarded.borrow_mut(), &mut self.chance.borrow_mut());
         self.state.streams.borrow().iter().for_each(|(_, backend, group)| tally.add_stream(backend, group));
         let mut report = tally.into_report();
