@@ -118,12 +118,13 @@ impl Scope<'_> {
     }
 
     /// Whether a symptom follows from load that the planner places by a known capacity. A shift would only compete with it.
-    /// A capacity that this cluster has learned does not count, because only shifts correct it.
+    /// A learned capacity does not count, because only shifts correct it.
     pub(super) fn is_planned_load(&self, destination: &Locality, path: &Path, suspect: &Suspect) -> bool {
         let Some(Carries::RequestsPerSecond(room)) = self.planned(destination).map(|it| it.carries) else {
             return false;
         };
-        let capacity = self.capacities.get(destination).filter(|it| !it.is_learned());
+        let is_learned = self.context.destinations.get(destination).is_some_and(|it| it.has_learned_capacity);
+        let capacity = self.capacities.get(destination).filter(|it| !is_learned && !it.is_learned());
         let Some((capacity, (weight, load))) = capacity.zip(self.load(destination)) else { return false };
         let full = room * 100.0 / f64::from(self.context.policy.locality.target_utilization_percent.max(1));
         let latest = path.callers.latest(self.now);

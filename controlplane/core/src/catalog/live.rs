@@ -14,6 +14,7 @@ use portolan_federation::net::Net;
 use portolan_federation::remote_state::Remote;
 use portolan_federation::tracked;
 use portolan_topology::changes::Selection;
+use portolan_topology::feedback::Estimate;
 use portolan_topology::names::{ClusterName, Locality, ServiceId, ServicePort};
 use portolan_topology::policy::model::PolicySet;
 use portolan_topology::service::{LocalService, LocalServices};
@@ -249,6 +250,12 @@ impl LiveCatalog {
     #[doc(hidden)]
     pub fn remote_loads(&self, key: &PlanKey) -> BTreeMap<Locality, f64> {
         self.read(|core| core.planner.remote_loads(key, self.clock.now()))
+    }
+
+    /// The capacity estimates of all clusters for `key`'s port, as plans choose among them.
+    #[doc(hidden)]
+    pub fn estimates(&self, key: &PlanKey) -> BTreeMap<Locality, Estimate> {
+        self.read(|core| core.planner.findings.estimates(core.inputs(), &key.service, Some(key.port)))
     }
 
     /// The figures behind the plan of `key`.

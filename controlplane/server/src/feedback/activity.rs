@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use portolan_core::catalog::model::{Endpoints, ServedService};
 use portolan_topology::estimate::{Destination, Destinations, Estimator};
+use portolan_topology::feedback::Estimate;
 use portolan_topology::flat_map::FlatMap;
 use portolan_topology::names::Locality;
 use portolan_topology::plan::{PlannedLocality, Route};
@@ -52,7 +53,8 @@ pub(super) struct Activity {
     pub(super) destinations: Destinations,
     pub(super) silent_until: FlatMap<Locality, Duration>,
     pub(super) remote_loads: FlatMap<Locality, f64>,
-    /// When `remote_loads` was computed, and whether the service has not been planned again since.
+    pub(super) estimates: FlatMap<Locality, Estimate>,
+    /// When those two were computed, and whether the service has not been planned again since.
     pub(super) remote_loads_at: (Duration, bool),
     /// This cluster's requests per second to each destination, as of the last sample.
     pub(super) rates: FlatMap<Locality, f64>,

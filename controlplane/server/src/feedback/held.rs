@@ -7,9 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use portolan_core::catalog::call::names::CalledName;
 use portolan_core::catalog::served::NameScope;
 use portolan_federation::exchange::Exchange;
-use portolan_topology::names::{NodeName, ServiceId};
+use portolan_topology::names::{NodeName, ServiceId, ZoneName};
 use portolan_xds::lrs::demand::{DemandKey, Meter, RECALL, Rates};
 use serde::{Deserialize, Serialize};
 
@@ -23,8 +24,8 @@ const FIRST_REPORTS: Duration = Duration::from_secs(3);
 const RECONNECT: Duration = Duration::from_secs(30);
 
 pub(crate) type Name = (ServiceId, NameScope);
-/// The subscribed names whose calls find no endpoint, each with whether it has any pod.
-pub(crate) type Stranded = BTreeSet<(Name, bool)>;
+/// The subscribed names whose calls find no endpoint, each with its port number if known, and whether it has any pod.
+pub(crate) type Stranded = BTreeSet<(Name, Option<u16>, bool)>;
 /// The estimated calls per second that fail, for each name whose demand is held.
 pub(crate) type Failing = BTreeMap<Name, f64>;
 
@@ -36,16 +37,36 @@ struct Shared {
     held: Vec<(DemandKey, f64, f64)>,
 }
 
+/// Which of a zone's calls to a service are held.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Part {
+    /// All, because their ports are unknown, as after a restart.
+    All,
+    Named(CalledName),
+    /// Those that a lost replica held.
+    Inherited(NodeName),
+}
+
 pub(super) struct Held {
     exchange: Exchange,
-    /// Each rate and when it expires, by the lost replica that it was taken over from, if any.
-    rates: BTreeMap<(DemandKey, Option<NodeName>), (f64, Duration)>,
+    /// Each rate and when it expires.
+    rates: BTreeMap<(DemandKey, Part), (f64, Duration)>,
     own: Shared,
     others: BTreeMap<NodeName, (Bytes, Shared)>,
 }
 
 fn name((service, _, scope): &DemandKey) -> Name {
     (service.clone(), *scope)
+}
+
+/// Whether the calls from `zone` to a `name` of the same service count in the demand of `key`.
+fn is_in(key: &DemandKey, zone: &Option<ZoneName>, name: &CalledName) -> bool {
+    key.1 == *zone && key.2 == name.scope && name.pod_in.is_none()
+}
+
+/// A port without a number may be any.
+fn may_be_same(a: Option<u16>, b: Option<u16>) -> bool {
+    a.zip(b).is_none_or(|(a, b)| a == b)
 }
 
 impl Held {
@@ -58,6 +79,12 @@ impl Held {
         self.own.held.iter().map(|(key, rate, _)| (key, *rate))
     }
 
+    /// Whether this replica holds the calls to a name. Those to a Pod's name follow the service's.
+    pub(super) fn covers(&self, (service, zone, name): &DemandKey<CalledName>) -> bool {
+        let parts = [Part::All, Part::Named(CalledName { pod_in: None, ..name.clone() })];
+        parts.into_iter().any(|part| self.rates.contains_key(&((service.clone(), zone.clone(), name.scope), part)))
+    }
+
     /// For the whole cluster.
     pub(super) fn failing(&self) -> Failing {
         let mut failing = Failing::new();
@@ -68,19 +95,37 @@ impl Held {
     }
 
     /// Takes this replica's `stranded` names and its `reported` rates. Returns whether [`Held::rates`] has changed.
-    pub(super) fn step(&mut self, stranded: Stranded, meter: &Meter, reported: &Rates, now: Duration) -> bool {
+    pub(super) fn step(
+        &mut self,
+        stranded: Stranded,
+        (meter, names): (&Meter, &Meter<CalledName>),
+        reported: &Rates,
+        now: Duration,
+    ) -> bool {
         self.follow_replicas(now);
         let all = BTreeSet::from_iter(self.others.values().flat_map(|(_, it)| &it.stranded).chain(&stranded));
-        for ((service, scope), has_pods) in &all {
-            let recent = meter.recent(service, if *has_pods { RECALL } else { JUST_CALLED }, now);
-            for (key, rate) in recent.filter(|(key, _)| key.2 == *scope) {
-                self.rates.entry((key.clone(), None)).or_insert((rate, now));
+        let mut ports: BTreeMap<&Name, Vec<Option<u16>>> = BTreeMap::new();
+        for (name @ (service, scope), port, has_pods) in all {
+            ports.entry(name).or_default().push(*port);
+            let within = if *has_pods { RECALL } else { JUST_CALLED };
+            for (key, rate) in meter.recent(service, within, now).filter(|(key, _)| key.2 == *scope) {
+                let named =
+                    BTreeMap::from_iter(names.recent(service, within, now).filter(|(it, _)| is_in(key, &it.1, &it.2)));
+                if named.is_empty() {
+                    self.rates.entry((key.clone(), Part::All)).or_insert((rate, now));
+                } else if !self.rates.contains_key(&(key.clone(), Part::All)) {
+                    // After a change of route, the same calls are recent under two names.
+                    let scale = (rate / named.values().sum::<f64>()).min(1.0);
+                    for ((.., name), rate) in named.into_iter().filter(|(it, _)| may_be_same(it.2.port, *port)) {
+                        self.rates.entry((key.clone(), Part::Named(name.clone()))).or_insert((scale * rate, now));
+                    }
+                }
             }
         }
-        let names = BTreeSet::from_iter(all.into_iter().map(|(name, _)| name));
         let mut sums = Rates::new();
-        self.rates.retain(|(key, _), (rate, until)| {
-            if names.contains(&name(key)) {
+        self.rates.retain(|(key, part), (rate, until)| {
+            let port = if let Part::Named(name) = part { name.port } else { None };
+            if ports.get(&name(key)).into_iter().flatten().any(|it| may_be_same(*it, port)) {
                 *until = now + FIRST_REPORTS;
             }
             if now < *until {
@@ -88,6 +133,15 @@ impl Held {
             }
             now < *until
         });
+        // The calls to the service's other ports go on, and count as they are now.
+        let named = self.rates.keys().filter(|(_, part)| matches!(part, Part::Named(_)));
+        for key in BTreeSet::from_iter(named.map(|(key, _)| key)) {
+            for (zone, name, rate) in names.demand_for(&key.0) {
+                if is_in(key, &zone, &name) && !self.covers(&(key.0.clone(), zone, name)) {
+                    *sums.entry(key.clone()).or_default() += rate;
+                }
+            }
+        }
         let has_changed = !self.rates().eq(sums.iter().map(|(key, rate)| (key, *rate)));
         let unreported = |(key, rate): (DemandKey, f64)| {
             let failing = (rate - reported.get(&key).unwrap_or(&0.0)).max(0.0);
@@ -110,13 +164,16 @@ impl Held {
             let (payload, theirs) =
                 known.unwrap_or_else(|| (payload.clone(), serde_json::from_slice(payload).unwrap_or_default()));
             // It was only cut off.
-            theirs.held.iter().for_each(|(key, ..)| _ = self.rates.remove(&(key.clone(), Some(node.clone()))));
+            theirs
+                .held
+                .iter()
+                .for_each(|(key, ..)| _ = self.rates.remove(&(key.clone(), Part::Inherited(node.clone()))));
             self.others.insert(node.clone(), (payload, theirs));
         }
         let remaining = 1.0 + shared.owners().count() as f64;
         for (node, (_, theirs)) in before.into_iter().filter(|(node, _)| !shared.contains(node)) {
             for (key, rate, _) in theirs.held {
-                self.rates.insert((key, Some(node.clone())), (rate / remaining, now + RECONNECT));
+                self.rates.insert((key, Part::Inherited(node.clone())), (rate / remaining, now + RECONNECT));
             }
         }
     }

@@ -13,7 +13,7 @@ use portolan_core::overrides::Mechanism;
 use portolan_federation::ProbeAnswer;
 use portolan_topology::estimate::replay::Recorder;
 use portolan_topology::estimate::{Context, Estimator, Outcome, PathStatus, Probe, Source, Zones};
-use portolan_topology::feedback::{Estimate, Mode, Modes};
+use portolan_topology::feedback::{CapacitySource, Estimate, Mode, Modes};
 use portolan_topology::flat_map::FlatMap;
 use portolan_topology::names::{ClusterName, Locality, ServiceId};
 use portolan_topology::topology::Topology;
@@ -188,12 +188,17 @@ impl Port {
         self.next_step = now;
     }
 
+    /// Notes that a client reported calls before the port was served.
+    pub(super) fn note_report(&mut self, now: Duration) {
+        self.activity.get_or_insert_with(|| new_activity(&self.probes)).last_report = Some(now);
+    }
+
     /// Records the reports of the clients at `source`. They count only if a client there subscribes to the port.
     pub(super) fn record(&mut self, source: &Locality, batch: Batch, now: Duration) {
         if self.is_off() || !self.served.contains_key(source) {
             return;
         }
-        let activity = self.activity.get_or_insert_default();
+        let activity = self.activity.get_or_insert_with(|| new_activity(&self.probes));
         activity.last_report = Some(now);
         let silent_until = &mut activity.silent_until;
         if batch.silent && silent_until.insert(source.clone(), now + SILENT_FOR).is_none_or(|until| until < now) {
@@ -251,6 +256,7 @@ impl Port {
     /// Whether a step could change nothing. A zone in trouble also limits the ports that have no calls.
     fn is_dormant(&self, zones: &Zones, now: Duration) -> bool {
         self.activity.as_ref().and_then(|it| it.last_report).is_none_or(|at| now >= at + IDLE_AFTER)
+            && !self.is_refused()
             && self.state.findings.is_none()
             && self.state.estimator.is_blank()
             && zones.is_quiet()
@@ -273,12 +279,12 @@ impl Port {
         self.modes.unreachable != Mode::Off || self.modes.degraded != Mode::Off
     }
 
-    /// Updates the other clusters' load with `compute`, if it is needed and may have changed.
+    /// Updates the other clusters' load and estimates with `compute`, if they are needed and may have changed.
     pub(super) fn update_remote_loads(
         &mut self,
         key: &PortKey,
         now: Duration,
-        compute: impl FnOnce(&PlanKey) -> BTreeMap<Locality, f64>,
+        compute: impl FnOnce(&PlanKey) -> (BTreeMap<Locality, f64>, BTreeMap<Locality, Estimate>),
     ) {
         if self.has_traffic(now)
             && let Some((client, activity)) = self.served.keys().next().zip(self.activity.as_mut())
@@ -287,7 +293,9 @@ impl Port {
         {
             let key =
                 PlanKey { service: key.service.clone(), port: key.port, scope: key.scope, client: client.clone() };
-            (activity.remote_loads, activity.remote_loads_at) = (compute(&key).into(), (now, true));
+            let (loads, estimates) = compute(&key);
+            (activity.remote_loads, activity.estimates) = (loads.into(), estimates.into());
+            activity.remote_loads_at = (now, true);
         }
     }
 
@@ -313,7 +321,7 @@ impl Port {
             (self.state.estimator, self.activity) = (Estimator::default(), None);
             return outcome;
         }
-        let activity = self.activity.get_or_insert_default();
+        let activity = self.activity.get_or_insert_with(|| new_activity(&self.probes));
         activity.prepare(&self.served, &self.state.estimator);
         let probe = |locality: &Locality| {
             let newest = self.probes.get(locality)?.probe;
@@ -326,6 +334,8 @@ impl Port {
                 destination.remote_load = loads.into_iter().flatten().fold(0.0, |sum, load| sum + load);
             }
             destination.probe = probe(locality);
+            destination.has_learned_capacity =
+                activity.estimates.get(locality).is_some_and(|it| it.source == CapacitySource::Learned);
         }
         // A recording shows the plans, so they must name their service.
         let named = Vec::from_iter(recorder.iter().flat_map(|_| self.served.values()).map(|it| it.plan.to_plan()));
@@ -430,6 +440,14 @@ impl Port {
             Probed::NoNews
         }
     }
+}
+
+/// A port is probed before its first report, and calls that are refused cause no further probe.
+fn new_activity(probes: &FlatMap<Locality, Newest>) -> Box<Activity> {
+    let (mut activity, mut probes) = (Box::<Activity>::default(), Vec::from_iter(probes.iter()));
+    probes.sort_by_key(|(_, it)| it.probe.started);
+    probes.into_iter().for_each(|(to, it)| activity.refusal.probed(to, it.probe, it.refused));
+    activity
 }
 
 /// What a probe has changed.

@@ -44,6 +44,8 @@ const ORIGIN: Duration = Duration::from_secs(366 * 24 * 3600);
 const CHECKPOINT_EVERY: Duration = Duration::from_secs(30);
 /// The maximum number of baselines saved per checkpoint. With more ports, checkpoints rotate through them.
 const CHECKPOINT_PORTS: usize = 50;
+/// The most ports that are remembered as reported before they are served. Clients choose the names.
+const MAX_UNSERVED: usize = 10_000;
 /// How often the figures of unhealthy paths are updated for `status`.
 const SHOW_EVERY: Duration = Duration::from_secs(1);
 
@@ -67,6 +69,8 @@ pub(super) struct Stage {
     /// The demand of this replica's clients for cluster-local names.
     local_demand: LocalDemand,
     ports: Ports,
+    /// When each port that is not served was last reported. If its calls stop before it is, no later report names it.
+    unserved: BTreeMap<PortKey, Duration>,
     /// The state of each port, as JSON.
     states: Entries,
     /// The queries that the catalog plans, by service, each with whether a client of this replica subscribes to it.
@@ -119,6 +123,7 @@ impl Stage {
             failing: watch::Sender::default(),
             local_demand: LocalDemand::new(),
             ports: BTreeMap::new(),
+            unserved: BTreeMap::new(),
             states: Entries::new(),
             queries: BTreeMap::new(),
             held: BTreeMap::new(),
@@ -222,8 +227,11 @@ impl Stage {
         let batches = self.replicas.route(self.feed.take(), now);
         self.report_successes(&batches);
         for (query, batch) in self.replicas.take_unheard().into_iter().chain(batches) {
-            if let Some(port) = self.port_key(&query).and_then(|key| self.ports.get_mut(&key)) {
+            let Some(key) = self.port_key(&query) else { continue };
+            if let Some(port) = self.ports.get_mut(&key) {
                 port.record(&query.client, batch, now);
+            } else if !batch.samples.is_empty() && self.unserved.len() < MAX_UNSERVED {
+                self.unserved.insert(key, now);
             }
         }
         if self.replicas.evaluates() {
@@ -276,7 +284,7 @@ impl Stage {
             return false;
         }
         self.next_hold = now + INTERVAL;
-        let has_changed = self.held_demand.step(self.stranded.borrow().clone(), &self.meter, rates, now);
+        let has_changed = self.held_demand.step(self.stranded.borrow().clone(), (&self.meter, &self.names), rates, now);
         self.failing.send_replace(self.held_demand.failing());
         self.meter_names(now);
         has_changed
@@ -285,8 +293,8 @@ impl Stage {
     /// Held demand keeps its names.
     fn meter_names(&mut self, now: Duration) {
         let mut rates = self.feed.rates_by_name();
-        for (service, scope) in self.failing.borrow().keys() {
-            for (key, rate) in self.names.recent(service, RECALL, now).filter(|(key, _)| key.2.scope == *scope) {
+        for (service, _) in self.failing.borrow().keys() {
+            for (key, rate) in self.names.recent(service, RECALL, now).filter(|(key, _)| self.held_demand.covers(key)) {
                 rates.entry(key.clone()).or_insert(rate);
             }
         }
@@ -374,6 +382,9 @@ impl Stage {
                     subscriptions.iter().filter(|it| (it.served.port, it.query.scope) == (key.port, key.scope)),
                     now,
                 );
+                if self.unserved.remove(key).is_some() {
+                    port.note_report(now);
+                }
             }
             let query =
                 |it: Subscription| (Call { via: it.via, is_unmatched: it.is_unmatched, ..it.query.into() }, it.is_own);
@@ -411,7 +422,8 @@ impl Stage {
                     *other_ports.entry(destination.clone()).or_default() += rate;
                 }
                 let port = &mut *service[index].1;
-                port.update_remote_loads(key, now, |key| self.inputs.catalog.remote_loads(key));
+                let catalog = &self.inputs.catalog;
+                port.update_remote_loads(key, now, |key| (catalog.remote_loads(key), catalog.estimates(key)));
                 let mut recordings = self.recordings.lock();
                 let outcome = port.step(key, &topology, &other_ports, &self.zones, recordings.recorder(key, now), now);
                 recordings.follow(key, !port.paths.is_empty(), &outcome, now);
@@ -441,6 +453,7 @@ impl Stage {
     fn checkpoint(&mut self, most: usize, now: Duration) {
         self.next_checkpoint = now + CHECKPOINT_EVERY;
         self.recordings.lock().expire(now);
+        self.unserved.retain(|_, at| now < *at + CHECKPOINT_EVERY);
         let evaluates = self.replicas.evaluates();
         // A follower keeps the publisher's states, because clients may reconnect to it.
         let expired = |port: &Port| port.has_expired(now) && (evaluates || port.state == State::default());

@@ -8,7 +8,7 @@ use portolan_topology::estimate::replay::Recorder;
 use portolan_topology::estimate::{
     Context, Destination, Destinations, Estimator, PathStatus, Probe, STEP, Source, Zones,
 };
-use portolan_topology::feedback::{Feedback, Mode, Modes};
+use portolan_topology::feedback::{CapacitySource, Feedback, Mode, Modes};
 use portolan_topology::plan::{Paced, Solution, pace_with};
 use portolan_topology::policy::EffectivePolicy;
 use portolan_topology::service::EndpointCounts;
@@ -262,6 +262,8 @@ impl Run {
                 destination.weight = zone.ready.into();
                 let remote = (0..zones.len()).filter(|from| zones[*from].region != *region);
                 destination.remote_load = remote.map(|from| self.measured[from] * self.shares[from][index]).sum();
+                destination.has_learned_capacity =
+                    self.feedback.estimates.get(&zone.locality).is_some_and(|it| it.source == CapacitySource::Learned);
             }
         }
     }

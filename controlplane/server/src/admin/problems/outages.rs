@@ -10,7 +10,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use portolan_core::catalog::LiveCatalog;
 use portolan_core::catalog::model::Inputs;
-use portolan_core::catalog::served::NameScope;
+use portolan_core::catalog::served::{NameScope, PortRef};
 use portolan_core::gateway::objects::ObjectName;
 use portolan_core::readiness::Readiness;
 use portolan_core::tasks;
@@ -141,22 +141,24 @@ fn without_endpoints(
         found.insert(key, message);
     };
     let name_of = |name: &ResourceName| (name.service.clone(), name.scope);
+    let port_of = |name: &ResourceName| if let PortRef::Number(port) = name.port { Some(port) } else { None };
     for it in unserved {
         let name = match &it.cause {
-            Cause::Idle => Some(name_of(&it.name)),
-            Cause::IdleBackend(backend) => Some(name_of(backend)),
+            Cause::Idle => Some(&it.name),
+            Cause::IdleBackend(backend) => Some(backend),
             Cause::Absent | Cause::Unanswered | Cause::InvalidBackend => None,
         };
+        let (name, port) = (name.map(name_of), name.and_then(port_of));
         let pods = name.clone().map(|name| (has_pods(&name), name));
         let is_unused = |(has_pods, name): &(bool, Name)| !has_pods && !it.is_dialed && !failing.contains_key(name);
         if it.cause != Cause::Idle || !pods.as_ref().is_some_and(is_unused) {
             add(name.as_ref(), no_endpoints(it));
         }
-        stranded.extend(pods.map(|(has_pods, name)| (name, has_pods)));
+        stranded.extend(pods.map(|(has_pods, name)| (name, port, has_pods)));
     }
     for it in refused {
         add(Some(&name_of(&it.name)), no_connections(it));
-        stranded.insert((name_of(&it.name), true));
+        stranded.insert((name_of(&it.name), port_of(&it.name), true));
     }
     (stranded, found)
 }
