@@ -1,4 +1,4 @@
-# Current: with a capacity, a new control plane spreads a client over two zones, and the old one kept it in one.
+# Current: the held demand of a port without endpoints counts against another port's capacity. A new control plane lacks it, and spills.
 seed: 300455
 clusters:
   - {"region":0,"replicas":2,"voter":true,"network":0}

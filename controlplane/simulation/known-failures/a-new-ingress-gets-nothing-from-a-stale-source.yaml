@@ -1,4 +1,4 @@
-# Explain: an ingress that starts while its source is stale is served nothing, although explain shows a plan.
+# Explain: a stale source never delivers a new Gateway, so its ingress is served nothing, although explain shows the service's plan.
 seed: 300812
 clusters:
   - {"region":0,"replicas":1,"voter":true,"network":0}

@@ -98,7 +98,7 @@ pub struct Destination {
     pub weight: f64,
     /// Requests per second that other clusters are planned to send there.
     pub remote_load: f64,
-    /// Whether plans use a capacity that some cluster has learned from an overload there.
+    /// Whether its capacity estimate was learned from an overload, by any cluster.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_learned_capacity: bool,
     /// The newest probe of it.

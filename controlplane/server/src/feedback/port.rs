@@ -255,8 +255,10 @@ impl Port {
 
     /// Whether a step could change nothing. A zone in trouble also limits the ports that have no calls.
     fn is_dormant(&self, zones: &Zones, now: Duration) -> bool {
-        self.activity.as_ref().and_then(|it| it.last_report).is_none_or(|at| now >= at + IDLE_AFTER)
-            && !self.is_refused()
+        self.activity
+            .as_ref()
+            .and_then(|it| it.last_report)
+            .is_none_or(|at| now >= at + IDLE_AFTER && !self.is_refused())
             && self.state.findings.is_none()
             && self.state.estimator.is_blank()
             && zones.is_quiet()
@@ -321,7 +323,7 @@ impl Port {
             (self.state.estimator, self.activity) = (Estimator::default(), None);
             return outcome;
         }
-        let activity = self.activity.get_or_insert_with(|| new_activity(&self.probes));
+        let activity = self.activity.get_or_insert_default();
         activity.prepare(&self.served, &self.state.estimator);
         let probe = |locality: &Locality| {
             let newest = self.probes.get(locality)?.probe;
