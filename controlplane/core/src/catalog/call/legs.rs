@@ -82,7 +82,11 @@ impl Legs {
         let port = name.port.filter(|port| numbers(planner, id).contains(port))?;
         let routed = name.routed.as_deref().cloned();
         let leg = Leg { query: federated(id, port, client), routed, pod_cluster: None, is_unmatched: false };
-        let is_known = leg.stable().is_none() || self.by_backend.get(id).is_some_and(|legs| legs.contains(&leg));
+        // Held demand keeps its name, although another backend of the route may have become the stable one.
+        let dialed = |leg: &Leg| leg.routed.as_ref().map(|it| it.dialed.clone());
+        let mut present = self.by_backend.get(id).into_iter().flatten();
+        let is_known = present.clone().any(|it| *it == leg)
+            || (leg.stable().is_none() && !present.any(|it| it.stable().is_some() && dialed(it) == dialed(&leg)));
         is_known.then_some(Leg { is_unmatched: name.is_unmatched, ..leg })
     }
 
