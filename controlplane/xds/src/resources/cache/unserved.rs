@@ -53,6 +53,8 @@ pub(super) struct Suspects {
     legs: Mutex<HashMap<Leg, u64>>,
     /// The first watch of each recent second.
     recent: Mutex<VecDeque<(Instant, u64)>>,
+    /// When legs lately lost their routes. Their calls were reported for other backends, so they only seem idle.
+    unrouted: Mutex<HashMap<Leg, Instant>>,
 }
 
 impl Suspects {
@@ -65,6 +67,11 @@ impl Suspects {
     }
 
     pub(super) fn update(&self, leg: &Leg, before: Option<&Latest>, latest: &Latest, next_watch: u64) {
+        if before.is_some_and(is_routed) && !is_routed(latest) {
+            let mut unrouted = self.unrouted.lock();
+            unrouted.retain(|_, at| at.elapsed() < JUST_DIALED);
+            unrouted.insert(leg.clone(), Instant::now());
+        }
         let routed = |static_clusters| of_routes(&leg.query, latest, static_clusters).is_empty();
         if of_service(&latest.served).is_none() && routed(false) && routed(true) {
             self.remove(leg);
@@ -73,7 +80,11 @@ impl Suspects {
             let recent = self.recent.lock().iter().find(|(at, _)| at.elapsed() < JUST_DIALED).map(|(_, it)| *it);
             let mut suspects = self.legs.lock();
             let first_watch = suspects.entry(leg.clone()).or_default();
-            *first_watch = if was_usable { recent.unwrap_or(next_watch) } else { *first_watch };
+            if self.unrouted.lock().get(leg).is_some_and(|at| at.elapsed() < JUST_DIALED) {
+                *first_watch = 0;
+            } else if was_usable {
+                *first_watch = recent.unwrap_or(next_watch);
+            }
         }
     }
 
@@ -121,6 +132,11 @@ impl ResourceCache {
         }
         found
     }
+}
+
+/// Whether a route leads to another backend.
+fn is_routed(latest: &Latest) -> bool {
+    latest.resolved.iter().flatten().flat_map(|part| &part.leg).any(|leg| leg.routed.is_some())
 }
 
 fn of_service(served: &Served) -> Option<Cause> {
