@@ -1,0 +1,44 @@
+# Settles: a Drain is written while most clocks are an hour ahead. Once they are corrected, its status stays at Ramping 0%.
+seed: 310550
+clusters:
+  - {"region":0,"replicas":3,"voter":true,"network":0,"one_zone":true}
+  - {"region":1,"replicas":1,"voter":true,"network":0}
+  - {"region":0,"replicas":3,"voter":true,"network":0}
+steps:
+  - {"wait":0,"event":{"Latency":{"milliseconds":20}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":0,"pods":2}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":1,"pods":1}}}
+  - {"wait":0,"event":{"Scale":{"service":"feed.shop","cluster":0,"pods":3}}}
+  - {"wait":0,"event":{"Scale":{"service":"feed.shop","cluster":1,"pods":2}}}
+  - {"wait":0,"event":{"Scale":{"service":"feed.shop","cluster":2,"pods":3}}}
+  - {"wait":0,"event":{"Scale":{"service":"pay.bank","cluster":0,"pods":2}}}
+  - {"wait":0,"event":{"Scale":{"service":"pay.bank","cluster":1,"pods":1}}}
+  - {"wait":0,"event":{"Scale":{"service":"pay.bank","cluster":2,"pods":3}}}
+  - {"wait":0,"event":{"Call":{"client":0,"call":{"cluster":0,"zone":0,"service":"pay.bank","name":"Namespaced","port":0,"deadline":300},"rate":200}}}
+  - {"wait":0,"event":{"Call":{"client":1,"call":{"cluster":0,"zone":1,"service":"cart.shop","name":"Namespaced","port":1,"delta":true,"streams":3},"rate":200}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Policy":{"at":0,"target":{"Namespace":"shop"},"policy":{"quick_failback":true}}}}
+  - {"wait":0,"event":{"Policy":{"at":0,"target":{"Namespace":"bank"},"policy":{"quick_failback":true}}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart-canary.shop","cluster":0,"pods":0}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart-canary.shop","cluster":2,"pods":0}}}
+  - {"wait":0,"event":{"Route":{"service":"cart.shop","route":{"canary_percent":40,"primary":false}}}}
+  - {"wait":0,"event":{"Partition":{"from":0,"to":2,"one_way":false,"pods":false}}}
+  - {"wait":2,"event":{"Policy":{"at":0,"target":{"Namespace":"bank"},"policy":null}}}
+  - {"wait":2,"event":"Settle"}
+  - {"wait":1,"event":"Heal"}
+  - {"wait":5,"event":"Settle"}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":5,"event":{"Policy":{"at":0,"target":{"Service":"feed.shop"},"policy":{"allowed_regions":[0],"warmup":10,"quick_failback":true}}}}
+  - {"wait":2,"event":{"ClockStep":{"cluster":0,"seconds":-3600}}}
+  - {"wait":12,"event":"Heal"}
+  - {"wait":5,"event":{"Rehearse":{"scope":{"Region":0},"lose":false}}}
+  - {"wait":10,"event":"Heal"}
+  - {"wait":1,"event":{"ClockStep":{"cluster":1,"seconds":3600}}}
+  - {"wait":12,"event":{"ClockStep":{"cluster":0,"seconds":3600}}}
+  - {"wait":12,"event":{"Drain":{"at":0,"drain":{"scope":{"Cluster":2},"service":null,"percent":100,"local":true,"seconds":null}}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":1,"event":{"Drain":{"at":2,"drain":{"scope":{"Cluster":2},"service":null,"percent":50,"local":false,"seconds":null}}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":"Heal"}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Renew":{"cluster":0}}}
