@@ -14,12 +14,12 @@ if [ "${1:-}" = --inside ]; then
   umount --recursive --lazy /sys/fs/cgroup
   mount -t cgroup2 cgroup2 /sys/fs/cgroup
   # These kernel settings belong to the whole machine. A kubelet does not start unless it can write some of them, so
-  # it gets ordinary files there.
+  # it gets ordinary files there. They hold the values that it wants, or one kubelet could read while another writes.
   for directory in /proc/sys/{fs,kernel,vm}; do mount --bind --read-only "$directory" "$directory"; done
-  for setting in vm/overcommit_memory vm/panic_on_oom kernel/panic kernel/panic_on_oops kernel/keys/root_max{keys,bytes}; do
+  for setting in vm/{overcommit_memory=1,panic_on_oom=0} kernel/{panic=10,panic_on_oops=1} kernel/keys/root_max{keys=1000000,bytes=25000000}; do
     file=$(mktemp -p /run)
-    cat "/proc/sys/$setting" >"$file"
-    mount --bind "$file" "/proc/sys/$setting"
+    echo "${setting#*=}" >"$file"
+    mount --bind "$file" "/proc/sys/${setting%=*}"
   done
   ip link set lo up
   # This shell stays process 1, which reaps orphans.
