@@ -121,7 +121,7 @@ impl Oracle {
 
     fn check_restrictions(&mut self, caller: &Caller<'_>, shown: &Rc<Shown>, replicas: &Replicas) {
         let followed = &mut self.clients.entry(caller.client.net.host.clone()).or_default().followed;
-        followed.take_if(|_| self.ledger.is_none());
+        followed.take_if(|_| self.ledger.is_none() && shown.revision() > 0);
         let (follows, newest) =
             (caller.check_restrictions(&mut self.report), replicas.values().max_by_key(|it| it.revision()));
         match followed.as_ref().filter(|followed| followed.revision() > shown.revision()).zip(newest) {

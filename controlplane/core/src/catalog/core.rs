@@ -40,7 +40,7 @@ use super::observer::Observer;
 use super::planner::Planner;
 use super::plans::Plans;
 use super::ramp::Ramps;
-use super::resolve::{FIRST_ANSWER, SETTLE, is_confined, lacks_policy, revision};
+use super::resolve::{FIRST_ANSWER, SETTLE, has_no_policy, lacks_policy, revision};
 use super::schedule;
 
 /// The interval for removing queries without subscribers and for detecting changes of the wall clock.
@@ -53,7 +53,7 @@ pub(super) struct Core {
     settled: bool,
     /// Whether answers are withheld; see [`Core::follow_policy`].
     awaits_policy: bool,
-    /// Whether the plans keep all calls in their cluster; see [`is_confined`].
+    /// Whether the plans keep all calls in their cluster; see [`Planner::is_confined`].
     confined: bool,
     /// The policy revision at the start.
     stored_revision: u64,
@@ -96,7 +96,7 @@ impl Core {
             plans: Plans::new(inputs.cluster.clone()),
             seen: Seen::new(&inputs.remote),
             awaits_policy: lacks_policy(&inputs, revision(&inputs), false),
-            confined: is_confined(&inputs),
+            confined: has_no_policy(&inputs),
             stored_revision: revision(&inputs),
             planner: Planner::new(inputs, now),
             started: now,

@@ -216,6 +216,12 @@ impl LiveCatalog {
         self.asked.notify_one();
     }
 
+    /// Sets whether a cluster of another Raft group has restrictions.
+    pub(crate) fn set_other_group_restricts(&self, restricts: bool) {
+        self.step(|core, now| core.set_other_group_restricts(restricts, now));
+        self.asked.notify_one();
+    }
+
     /// Replaces the times at which Drains began and ended, from which new plans join their ramps.
     #[doc(hidden)]
     pub fn set_drain_history(&self, history: DrainHistory) {

@@ -22,7 +22,7 @@ use super::findings::{AllFindings, Controls};
 use super::inputs::Inputs;
 use super::policies::Index;
 use super::ports::Reference;
-use super::resolve::{is_confined, port_name};
+use super::resolve::{has_no_policy, port_name, revision};
 use super::served::NameScope;
 use super::standby_set::{self, StandbySet};
 use super::terminating;
@@ -104,6 +104,8 @@ pub struct Planner {
     /// The services that a client calls under an [unmatched](super::call::Call::is_unmatched) name. Only a snapshot has them.
     pub(super) unmatched: BTreeSet<ServiceId>,
     pub(super) drain_history: Arc<DrainHistory>,
+    /// Whether a cluster of another Raft group has restrictions.
+    pub(super) other_group_restricts: bool,
     /// The index of the policy in `inputs`.
     index: Arc<Index>,
 }
@@ -112,7 +114,23 @@ impl Planner {
     pub(super) fn new(inputs: Inputs, now: Duration) -> Self {
         let index = Arc::new(inputs.policy.as_deref().map(Index::of).unwrap_or_default());
         let (findings, controls, arrivals, routes, unmatched, drain_history) = Default::default();
-        Self { inputs, findings, controls, arrivals, wall: (now, now), routes, unmatched, drain_history, index }
+        Self {
+            inputs,
+            findings,
+            controls,
+            arrivals,
+            wall: (now, now),
+            routes,
+            unmatched,
+            drain_history,
+            other_group_restricts: false,
+            index,
+        }
+    }
+
+    /// Whether all calls stay in their cluster, because any service may have a restriction that this replica lacks.
+    pub(super) fn is_confined(&self) -> bool {
+        has_no_policy(&self.inputs) || (self.other_group_restricts && revision(&self.inputs) == 0)
     }
 
     /// Replaces the policy objects, and returns an index of those that changed.
@@ -174,7 +192,7 @@ impl Planner {
             Some(dialed) => self.inherited((&key.service, port), dialed, &key.client.region, now),
         }
         .within(topology);
-        if is_confined(&self.inputs) {
+        if self.is_confined() {
             policy.stay_within = Some(StayWithin::Cluster);
         }
         let services = || [&key.service].into_iter().chain(dialed.map(|dialed| &dialed.service));
@@ -258,7 +276,7 @@ impl Planner {
         let outside = assembled.view.localities.keys().filter(|it| !policy.stays_within(&key.client, it));
         let outside = Vec::from_iter(BTreeSet::from_iter(outside.map(|it| it.cluster.as_str()))).join(", ");
         let confined =
-            is_confined(&self.inputs).then(|| "calls stay in their cluster until this replica has policy".to_owned());
+            self.is_confined().then(|| "calls stay in their cluster until this replica has policy".to_owned());
         let stay_within = confined
             .or_else(|| policy.describe_stay(&key.client))
             .map(|kept| if outside.is_empty() { kept } else { format!("{kept}; left out: {outside}") });

@@ -98,8 +98,8 @@ pub(super) fn lacks_policy(inputs: &Inputs, stored: u64, catching_up: bool) -> b
     (own == stored || catching_up) && inputs.others().any(|other| other.policy.is_some_and(|it| it.revision > own))
 }
 
-/// Whether this replica has no policy at all, while another cluster reports some. Any service may be restricted then.
-pub(super) fn is_confined(inputs: &Inputs) -> bool {
+/// Whether this replica has no policy at all, while another cluster reports some.
+pub(super) fn has_no_policy(inputs: &Inputs) -> bool {
     inputs.policy.is_none() && lacks_policy(inputs, 0, true)
 }
 

@@ -10,12 +10,14 @@ use portolan_federation::Federation;
 use portolan_federation::exchange::Entries;
 use portolan_federation::policy::{GroupPolicy, Machine};
 use portolan_topology::names::{ClusterName, NodeName};
+use portolan_topology::policy::model::PolicyObject;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 
+use crate::catalog::LiveCatalog;
 use crate::tasks;
 use crate::tasks::changed;
 
@@ -23,6 +25,8 @@ use crate::tasks::changed;
 const TOPIC: &str = "policy-hash";
 /// The key of their `rollout` fields.
 const GUARDS: &str = "guards";
+/// The key of the replica's group, which it has only while some object restricts where calls may go.
+const RESTRICTED: &str = "restricted";
 
 /// What one replica has applied.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,13 +67,18 @@ impl Fingerprint {
 pub struct Agreement {
     federation: Arc<Federation>,
     own: watch::Receiver<Option<Fingerprints>>,
-    _task: Arc<AbortOnDropHandle<()>>,
+    _tasks: Arc<[AbortOnDropHandle<()>; 2]>,
 }
 
 impl Agreement {
-    pub fn start(federation: Arc<Federation>) -> Self {
+    /// Also tells `catalog` of the restrictions of other Raft groups.
+    pub fn start(federation: Arc<Federation>, catalog: Arc<LiveCatalog>) -> Self {
         let (sender, own) = watch::channel(None);
-        Self { _task: Arc::new(tasks::spawn("policy hash", publish(federation.clone(), sender))), federation, own }
+        let tasks = [
+            tasks::spawn("policy hash", publish(federation.clone(), sender)),
+            tasks::spawn("lost restrictions", follow_restrictions(federation.clone(), catalog)),
+        ];
+        Self { _tasks: Arc::new(tasks), federation, own }
     }
 
     /// The clusters that differ from this replica. Releases 0.1.0 and 0.1.1 publish no hash, so they are listed only while a
@@ -98,16 +107,41 @@ async fn publish(federation: Arc<Federation>, own: watch::Sender<Option<Fingerpr
     loop {
         let GroupPolicy { group, machine, .. } = policy.borrow_and_update().clone();
         let revision = machine.policy().revision;
+        let restricted = group.clone().filter(|_| machine.policy().objects.values().any(|it| restricts(&it.object)));
         let hashes = [(GUARDS, hash_guards(&machine)), (TOPIC, hasher.hash(machine).await)];
         let fingerprint =
             group.map(|group| hashes.map(|(key, hash)| (key, Fingerprint { group: group.clone(), revision, hash })));
-        let entries = Entries::from_iter(
+        let mut entries = Entries::from_iter(
             fingerprint.iter().flatten().map(|(key, it)| ((*key).to_owned(), json!(it).to_string().into())),
         );
+        entries.extend(restricted.map(|group| (RESTRICTED.to_owned(), group.into())));
         own.send_replace(fingerprint);
         federation.exchange().share(TOPIC, entries.clone());
         federation.exchange().gossip(TOPIC, entries);
         changed(&mut policy).await;
+    }
+}
+
+fn restricts(object: &PolicyObject) -> bool {
+    let PolicyObject::TrafficPolicy(policy) = object else { return false };
+    policy.spec.stay_within.is_some() || policy.spec.locality.as_ref().is_some_and(|it| it.allowed_regions.is_some())
+}
+
+/// Voters that all lose their disks form an empty group, while learners keep the old one and its restrictions.
+async fn follow_restrictions(federation: Arc<Federation>, catalog: Arc<LiveCatalog>) {
+    let (mut policy, mut records) = (federation.policy().group_policy(), federation.exchange().records());
+    let mut last = false;
+    loop {
+        let own = policy.borrow_and_update().group.clone().unwrap_or_default();
+        let is_other = |entries: &Arc<Entries>| entries.get(RESTRICTED).is_some_and(|group| *group != own);
+        let exist = records.borrow_and_update().topic(TOPIC).any(|(_, entries)| is_other(entries));
+        if std::mem::replace(&mut last, exist) != exist {
+            catalog.set_other_group_restricts(exist);
+        }
+        tokio::select! {
+            () = changed(&mut policy) => {}
+            () = changed(&mut records) => {}
+        }
     }
 }
 

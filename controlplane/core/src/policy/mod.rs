@@ -31,6 +31,7 @@ use portolan_topology::topology::Topology;
 use tokio::sync::watch;
 
 use self::agreement::Agreement;
+use self::drain::arrivals::Arrivals;
 use self::refusal::Class;
 pub use self::refusal::Refusal;
 use self::status::Known;
@@ -52,6 +53,7 @@ pub struct PolicyService {
     pub federation: Arc<Federation>,
     pub overrides: Overrides,
     pub agreement: Agreement,
+    pub drain_arrivals: watch::Receiver<Arrivals>,
     pub timings: Arc<Timings>,
     pub measurements: watch::Receiver<Arc<Measurements>>,
     pub verdicts: watch::Receiver<Arc<Verdicts>>,
@@ -116,8 +118,11 @@ impl PolicyService {
         let inputs = self.catalog.snapshot();
         let callers = OnceCell::new();
         let callers = &|| callers.get_or_init(|| self.callers(&inputs));
-        let history = |key: &str| policy.machine().changes().filter(|change| change.key == key).cloned().collect();
         let (nacked, now) = (self.federation.nacked(), self.now());
+        let times = &self.drain_arrivals.borrow().by_clock(now);
+        let history = |key: &str| {
+            policy.machine().changes().filter(|it| it.key == key).map(|it| times.correct_change(it)).collect()
+        };
         let mismatches = &self.agreement.clusters();
         let measurements = self.measurements.borrow().clone();
         let measured = &|spec: &DrainSpec, cluster: &ClusterName| {
@@ -127,6 +132,6 @@ impl PolicyService {
         let (set, history, inputs) = (&set, &history, &inputs);
         let too_old = &GATES.iter().map(|gate| (gate.feature, self.too_old_for(gate.feature))).collect();
         let rollouts = &Vec::from_iter(self.rollouts().into_iter().map(|(_, shown)| shown));
-        Ok(read(Known { set, history, rollouts, measured, too_old, inputs, callers, mismatches, nacked, now }))
+        Ok(read(Known { set, history, times, rollouts, measured, too_old, inputs, callers, mismatches, nacked, now }))
     }
 }

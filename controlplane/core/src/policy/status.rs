@@ -13,6 +13,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::agreement::Mismatch;
+use super::drain::arrivals::WriteTimes;
 use super::drain::progress::{Measured, Phase, Progress, drains_since, progress};
 use super::drain::reach::{Callers, Stranded};
 use super::rollout::RolloutShown;
@@ -26,6 +27,7 @@ pub struct Known<'a> {
     pub set: &'a PolicySet,
     /// The changes of an object, by its key, oldest first.
     pub(super) history: &'a dyn Fn(&str) -> Vec<Change>,
+    pub(super) times: &'a WriteTimes,
     pub(super) rollouts: &'a [RolloutShown],
     pub(super) measured: Measured<'a>,
     pub(super) inputs: &'a Inputs,
@@ -114,7 +116,7 @@ impl Known<'_> {
         }));
         let mut drain_status = None;
         if let PolicyObject::Drain(drain) = &stored.object {
-            let since = drains_since(drain, (stored.revision, stored.at), &(self.history)(key));
+            let since = drains_since(drain, self.times.correct((stored.revision, stored.at)), &(self.history)(key));
             let progress = progress(self.inputs, (self.callers)(), self.set, drain, self.measured, since, self.now);
             let live = clusters.iter().filter(|cluster| !self.has_failed(&cluster.name));
             conditions.push(drained(&drain.spec, &progress, &programmed(stored.revision, live, self.mismatches)));
@@ -369,6 +371,7 @@ spec:
         let known = Known {
             set: &set,
             history: &|_| Vec::new(),
+            times: &WriteTimes::default(),
             rollouts: &[],
             measured: &|_, _| Some(Default::default()),
             inputs: &inputs,

@@ -9,6 +9,7 @@ use portolan_core::catalog::model::{DrainHistory, Streams};
 use portolan_core::overrides::Overrides;
 use portolan_core::policy::PolicyService;
 use portolan_core::policy::agreement::Agreement;
+use portolan_core::policy::drain::arrivals::Arrivals;
 use portolan_core::readiness::Readiness;
 use portolan_core::retained::Retained;
 use portolan_core::tasks::changed;
@@ -295,7 +296,8 @@ impl Pipeline {
             exports,
             federation: federation.clone(),
             overrides: overrides.clone(),
-            agreement: Agreement::start(federation.clone()),
+            agreement: Agreement::start(federation.clone(), catalog.clone()),
+            drain_arrivals: Arrivals::follow(federation.policy()),
             timings: xds.services().timings().clone(),
         };
         Self {

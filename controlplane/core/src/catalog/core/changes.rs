@@ -15,7 +15,7 @@ use crate::catalog::drain_history::DrainHistory;
 use crate::catalog::findings::{Controls, Findings};
 use crate::catalog::inputs::{Inputs, RemoteChange};
 use crate::catalog::planner::Planner;
-use crate::catalog::resolve::{is_confined, lacks_policy};
+use crate::catalog::resolve::lacks_policy;
 use crate::catalog::schedule;
 use crate::networks::Networks;
 
@@ -65,11 +65,16 @@ impl Core {
         self.planner.drain_history = Arc::new(history);
     }
 
+    pub(in crate::catalog) fn set_other_group_restricts(&mut self, restricts: bool, now: Duration) {
+        self.planner.other_group_restricts = restricts;
+        self.follow_policy(now);
+    }
+
     /// A replica that starts with outdated policy, or none, must not serve plans that break the current restrictions, so it
     /// withholds them until it has caught up. That needs other control planes, so the wait has a deadline.
     pub(super) fn follow_policy(&mut self, now: Duration) {
         let lacks = lacks_policy(self.inputs(), self.stored_revision, self.awaits_policy);
-        let (awaits, confined) = (lacks && now < self.policy_deadline(), is_confined(self.inputs()));
+        let (awaits, confined) = (lacks && now < self.policy_deadline(), self.planner.is_confined());
         if self.awaits_policy && lacks && !awaits {
             let meanwhile = if confined { "calls stay in their cluster" } else { "the stored policy applies" };
             tracing::warn!("the current policy has not arrived in time; {meanwhile} until it does");

@@ -10,6 +10,7 @@ use portolan_topology::policy::model::PolicyObject;
 use portolan_topology::policy::{Drain, DrainSpec, Scope};
 use serde::{Deserialize, Serialize};
 
+use super::arrivals::WriteTimes;
 use super::progress::{Phase, drains_since, way};
 use crate::policy::PolicyService;
 
@@ -35,21 +36,23 @@ pub struct CurrentDrain {
 impl PolicyService {
     /// By name.
     pub fn current_drains(&self) -> Vec<CurrentDrain> {
-        current(&self.raft().machine(), self.now())
+        let now = self.now();
+        let times = self.drain_arrivals.borrow().by_clock(now);
+        current(&self.raft().machine(), &times, now)
     }
 }
 
-fn current(machine: &Machine, now: Timestamp) -> Vec<CurrentDrain> {
+fn current(machine: &Machine, times: &WriteTimes, now: Timestamp) -> Vec<CurrentDrain> {
     const PREFIX: &str = "Drain/";
     let mut histories: BTreeMap<&str, Vec<Change>> = BTreeMap::new();
     for change in machine.changes().filter(|change| change.key.starts_with(PREFIX)) {
-        histories.entry(&change.key).or_default().push(change.clone());
+        histories.entry(&change.key).or_default().push(times.correct_change(change));
     }
     let objects = machine.policy().objects.range(PREFIX.to_owned()..).take_while(|(key, _)| key.starts_with(PREFIX));
     let stored = objects.filter_map(|(key, stored)| {
         let PolicyObject::Drain(drain) = &stored.object else { return None };
         let history = histories.get(key.as_str()).map_or(&[][..], Vec::as_slice);
-        show(drain, &drain.spec, drains_since(drain, (stored.revision, stored.at), history), now)
+        show(drain, &drain.spec, drains_since(drain, times.correct((stored.revision, stored.at)), history), now)
     });
     let deleted = histories.values().filter_map(|history| {
         let [.., last, Change { object: None, at: deleted, .. }] = &history[..] else { return None };

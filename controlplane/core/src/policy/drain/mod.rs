@@ -1,5 +1,6 @@
 //! Drains: starting and ending them by scope, their progress, and the services that they would leave without endpoints.
 
+pub mod arrivals;
 pub mod current;
 pub mod drill;
 #[allow(clippy::unwrap_used, reason = "test fixtures, where a panic fails the test")]
