@@ -166,7 +166,9 @@ impl Recovery<'_> {
     }
 
     fn examine(&self, path: &Path, avoided: &Avoided) -> Option<Finding> {
-        let ((signal, good, bad), run) = (self.hypotheses(avoided), path.run.calls);
+        let ((signal, good, bad), recent) = (self.hypotheses(avoided), self.scope.now.saturating_sub(P.window));
+        // No failed test ends the run of a forced path, so old errors would outweigh its recovery.
+        let run = if path.is_forced() && path.run.since < recent { path.history.since(recent) } else { path.run.calls };
         let strength = run.favors(signal, good, bad);
         let has_slowed = avoided.step.is_some_and(|(_, before)| run.against(before, Signal::Latency).is_worse(P.hint));
         let is_unproven = self.scope.is_unproven(self.to) && avoided.floor > 0.0;

@@ -256,7 +256,12 @@ impl Paths {
     /// Takes a symptom for normal once it has outlasted the baseline's memory. If moving calls does not help, a young baseline
     /// yields sooner: its first seconds may have been lucky. During a failover, the paths that would show better are missing.
     pub(super) fn adopt_symptoms(&mut self, scope: &Scope<'_>) {
-        let is_tie = |it: &Shift| it.is_tied() && it.has_lasted(scope.now) && !it.has_lead(&self.paths, scope.now);
+        let is_tie = |it: &Shift| {
+            // Other regions are tried only after the symptom has lasted. Wait for that if their trial would soon tell.
+            let would_tell = it.rate * it.severity() * LASTING.as_secs_f64() >= P.trial_sample;
+            let then = if would_tell { scope.now.saturating_sub(REPORTED) } else { scope.now };
+            it.is_tied() && it.has_lasted(then) && !it.has_lead(&self.paths, scope.now)
+        };
         let is_shared =
             self.shift.as_deref().is_some_and(is_tie) || self.relapse.as_ref().is_some_and(|it| it.is_futile);
         let is_shared = is_shared && scope.used().any(|it| scope.is_in_region(&it.locality));
