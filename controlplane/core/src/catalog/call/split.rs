@@ -44,6 +44,9 @@ pub(in crate::catalog) fn follow(stable: &Plan, own: &Plan, policy: &Effective) 
     if stays && is_broken_alone(stable, own) {
         return (with(vec![at_home(own).cloned().collect()]), BTreeSet::new());
     }
+    // A restriction keeps its calls from its own pods and from those in use, so the stable backend's standbys take them.
+    let is_barred = in_use(own).next().is_none() && !in_use(stable).any(|it| policy.allows(&own.client, &it.locality));
+    let stays = stays && !is_barred;
     let mut unplaced: BTreeMap<&ClusterName, VecDeque<Entries<'_>>> = BTreeMap::new();
     for priority in &own.priorities {
         for (cluster, entries) in by_cluster(priority.iter().filter(|it| is_usable(it, stable))) {
@@ -71,6 +74,7 @@ pub(in crate::catalog) fn follow(stable: &Plan, own: &Plan, policy: &Effective) 
         }
         priorities.push(entries);
     }
+    priorities.retain(|entries| !(is_barred && entries.is_empty()));
     let Some(first) = priorities.first_mut().filter(|first| !first.is_empty()) else {
         // There is nothing to follow: the stable backend is unusable, or used only where the canary's calls must not go.
         return (own.clone(), BTreeSet::new());
