@@ -210,6 +210,7 @@ impl Run {
         let (key, version) = ((namespace.to_owned(), name.clone()), policy.map(|_| format!("{tag}ms")));
         let (before, began) = (self.oracle.ledger.clone(), self.now());
         self.note_faults();
+        self.oracle.note_forced_write();
         self.oracle.ledger.iter_mut().for_each(|ledger| ledger.record(key.clone(), version.clone(), false));
         let response = match policy {
             Some(policy) => {

@@ -119,6 +119,13 @@ impl Oracle {
         self.report.end_second(world.now, self.last_event)
     }
 
+    /// With `--force`, the operator gives up the restrictions that the voters have lost.
+    pub fn note_forced_write(&mut self) {
+        if self.ledger.is_none() {
+            self.clients.values_mut().for_each(|past| past.followed = None);
+        }
+    }
+
     fn check_restrictions(&mut self, caller: &Caller<'_>, shown: &Rc<Shown>, replicas: &Replicas) {
         let followed = &mut self.clients.entry(caller.client.net.host.clone()).or_default().followed;
         followed.take_if(|_| self.ledger.is_none() && shown.revision() > 0);

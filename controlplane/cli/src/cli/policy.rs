@@ -91,7 +91,7 @@ struct Undo {
 /// How to write a policy that `rollout` guards.
 #[derive(Debug, Args)]
 struct Guarded {
-    /// Write a policy that `rollout` guards despite predicted harm
+    /// Write a policy that `rollout` guards despite predicted harm, or give up restrictions that the voters have lost
     #[arg(long)]
     force: bool,
     /// Write it to all regions at once

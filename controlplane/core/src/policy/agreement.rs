@@ -10,6 +10,7 @@ use portolan_federation::Federation;
 use portolan_federation::exchange::Entries;
 use portolan_federation::policy::{GroupPolicy, Machine};
 use portolan_topology::names::{ClusterName, NodeName};
+use portolan_topology::policy::Owner;
 use portolan_topology::policy::model::PolicyObject;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -17,6 +18,7 @@ use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 
+use super::Refusal;
 use crate::catalog::LiveCatalog;
 use crate::tasks;
 use crate::tasks::changed;
@@ -25,7 +27,7 @@ use crate::tasks::changed;
 const TOPIC: &str = "policy-hash";
 /// The key of their `rollout` fields.
 const GUARDS: &str = "guards";
-/// The key of the replica's group, which it has only while some object restricts where calls may go.
+/// The key of its [`Restrictions`], if it has any.
 const RESTRICTED: &str = "restricted";
 
 /// What one replica has applied.
@@ -91,6 +93,20 @@ impl Agreement {
         awaited.chain(records.topic(TOPIC).filter_map(differs)).collect()
     }
 
+    /// Refuses a group's first write, which would let calls leave their cluster again, while another group has restrictions.
+    /// A config cluster that owns them all is about to write them again.
+    pub(super) fn check_first_write(&self, writer: &Owner) -> Result<(), Refusal> {
+        let others = Restrictions::of_other_groups(&self.federation).into_iter();
+        let lost = others.filter(|(_, it)| *writer == Owner::Admin || it.owner.as_ref() != Some(writer));
+        let clusters = Vec::from_iter(lost.map(|(name, _)| name.to_string()));
+        let Some(first) = clusters.first() else { return Ok(()) };
+        let error = format!(
+            "the voters have lost their policy, and a write would lift the restrictions that {first} still has. Nothing was \
+             written. Run `portolan policy recover` against {first}, or start over with `portolan policy apply --force`"
+        );
+        Err(Refusal::conflict("LostRestrictions", error).with("clusters", clusters))
+    }
+
     /// The other replicas of this cluster that have different objects at this replica's revision, with that revision.
     pub fn diverged_replicas(&self) -> Vec<(NodeName, u64)> {
         let (own, shared) = (self.own.borrow().clone(), self.federation.exchange().shared().borrow().clone());
@@ -107,14 +123,14 @@ async fn publish(federation: Arc<Federation>, own: watch::Sender<Option<Fingerpr
     loop {
         let GroupPolicy { group, machine, .. } = policy.borrow_and_update().clone();
         let revision = machine.policy().revision;
-        let restricted = group.clone().filter(|_| machine.policy().objects.values().any(|it| restricts(&it.object)));
+        let restricted = group.as_ref().and_then(|group| Restrictions::of(group, &machine));
         let hashes = [(GUARDS, hash_guards(&machine)), (TOPIC, hasher.hash(machine).await)];
         let fingerprint =
             group.map(|group| hashes.map(|(key, hash)| (key, Fingerprint { group: group.clone(), revision, hash })));
         let mut entries = Entries::from_iter(
             fingerprint.iter().flatten().map(|(key, it)| ((*key).to_owned(), json!(it).to_string().into())),
         );
-        entries.extend(restricted.map(|group| (RESTRICTED.to_owned(), group.into())));
+        entries.extend(restricted.map(|it| (RESTRICTED.to_owned(), json!(it).to_string().into())));
         own.send_replace(fingerprint);
         federation.exchange().share(TOPIC, entries.clone());
         federation.exchange().gossip(TOPIC, entries);
@@ -122,9 +138,35 @@ async fn publish(federation: Arc<Federation>, own: watch::Sender<Option<Fingerpr
     }
 }
 
-fn restricts(object: &PolicyObject) -> bool {
-    let PolicyObject::TrafficPolicy(policy) = object else { return false };
-    policy.spec.stay_within.is_some() || policy.spec.locality.as_ref().is_some_and(|it| it.allowed_regions.is_some())
+/// That some objects of a Raft group restrict where calls may go.
+#[derive(Serialize, Deserialize)]
+struct Restrictions {
+    group: String,
+    /// Their owner, if it is the same for all.
+    owner: Option<Owner>,
+}
+
+impl Restrictions {
+    fn of(group: &str, machine: &Machine) -> Option<Self> {
+        let mut owners = machine.policy().objects.values().filter_map(|stored| {
+            let PolicyObject::TrafficPolicy(policy) = &stored.object else { return None };
+            let has_regions = policy.spec.locality.as_ref().is_some_and(|it| it.allowed_regions.is_some());
+            (has_regions || policy.spec.stay_within.is_some()).then_some(&stored.owner)
+        });
+        let first = owners.next()?;
+        Some(Self { group: group.to_owned(), owner: owners.all(|it| it == first).then(|| first.clone()) })
+    }
+
+    /// Those of other groups, by cluster.
+    fn of_other_groups(federation: &Federation) -> Vec<(ClusterName, Self)> {
+        let group = federation.policy().group_policy().borrow().group.clone();
+        let records = federation.exchange().records().borrow().clone();
+        let read = |(name, entries): (&ClusterName, &Arc<Entries>)| {
+            let theirs: Self = serde_json::from_slice(entries.get(RESTRICTED)?).ok()?;
+            (group.as_ref() != Some(&theirs.group)).then(|| (name.clone(), theirs))
+        };
+        records.topic(TOPIC).filter_map(read).collect()
+    }
 }
 
 /// Voters that all lose their disks form an empty group, while learners keep the old one and its restrictions.
@@ -132,9 +174,7 @@ async fn follow_restrictions(federation: Arc<Federation>, catalog: Arc<LiveCatal
     let (mut policy, mut records) = (federation.policy().group_policy(), federation.exchange().records());
     let mut last = false;
     loop {
-        let own = policy.borrow_and_update().group.clone().unwrap_or_default();
-        let is_other = |entries: &Arc<Entries>| entries.get(RESTRICTED).is_some_and(|group| *group != own);
-        let exist = records.borrow_and_update().topic(TOPIC).any(|(_, entries)| is_other(entries));
+        let exist = !Restrictions::of_other_groups(&federation).is_empty();
         if std::mem::replace(&mut last, exist) != exist {
             catalog.set_other_group_restricts(exist);
         }

@@ -38,7 +38,7 @@ pub struct WriteOptions {
     pub expect_revision: Option<u64>,
     /// The body's name in messages.
     pub file: Option<String>,
-    /// Writes a guarded policy despite predicted harm.
+    /// Writes a guarded policy despite predicted harm, or the first one despite lost restrictions.
     pub force: bool,
     /// Writes a guarded policy without stages.
     pub now: bool,
@@ -146,6 +146,9 @@ impl PolicyService {
         let policy = self.raft();
         let machine = policy.machine();
         let before = machine.policy().clone();
+        if before.revision == 0 && !options.force {
+            self.agreement.check_first_write(&owner)?;
+        }
         let (after, edits) = (preview(&before, &change), Edits::new(&before, &change));
         let (mut warnings, mut unforced) = (Vec::new(), Vec::new());
         if let PolicyChange::Apply(objects) = &change {

@@ -228,6 +228,28 @@ async fn a_rolled_back_voter_reports_the_loss_and_accepts_no_write() {
 }
 
 #[tokio::test]
+async fn a_wiped_voter_keeps_calls_in_its_cluster_until_its_restrictions_are_recovered_or_given_up() {
+    for (cluster, remedy) in [(WEST, "policy recover --yes"), (EAST, "policy apply -f policy.yaml --force")] {
+        let mut federation = Federation::start(false).await;
+        federation.apply(WEST, &format!("{POLICY}  locality: {{allowedRegions: [east]}}")).await;
+        federation.kill(EAST);
+        fs::remove_dir_all(federation.site.path("data-east-a")).unwrap();
+        federation.spawn(EAST);
+        federation.problem(EAST, "policy_diverged").await;
+        let explain = "/api/v1/explain/a.shop:8080?from=e1";
+        federation.until(EAST, explain, |it| it.to_string().contains("calls stay in their cluster")).await;
+        for write in ["drain zone=e2 --reason test", "policy apply -f policy.yaml"] {
+            let ran = federation.run(EAST, write).await;
+            assert!(ran.status == 1 && ran.err.contains("`portolan policy recover` against west-a"), "{ran:?}");
+        }
+        federation.ok(EAST, "drain zone=e2 --reason test --local").await;
+
+        federation.ok(cluster, remedy).await;
+        federation.until(EAST, explain, |it| it["plan"]["priorities"].to_string().contains(WEST)).await;
+    }
+}
+
+#[tokio::test]
 async fn an_absent_voter_is_logged_once() {
     let mut federation = Federation::start(true).await;
     let status = federation.until(EAST, "/api/v1/status", |it| it["policy"]["leader"].is_string()).await;

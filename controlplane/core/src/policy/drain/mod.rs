@@ -32,7 +32,7 @@ impl PolicyService {
         let written = self.write(PolicyChange::Apply(vec![PolicyObject::Drain(drain)]), options, writer).await;
         written.map_err(|refusal| match refusal.reason() {
             // The command comes last, so that the command line can add the flags that select this control plane.
-            "ReadOnly" | "LeaderFailed" | "MayBeWritten" | "NotWriter" => refusal
+            "ReadOnly" | "LeaderFailed" | "MayBeWritten" | "NotWriter" | "LostRestrictions" => refusal
                 .followed_by(&format!(
                     "A local drain needs no quorum, and applies to cluster {}'s clients:",
                     self.cluster
