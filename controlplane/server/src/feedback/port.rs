@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use portolan_core::catalog::call::Call;
 use portolan_core::catalog::findings::PortFindings;
 use portolan_core::catalog::model::{Endpoints, ServedService};
 use portolan_core::catalog::served::{NameScope, PortRef};
@@ -12,7 +13,7 @@ use portolan_core::catalog::{PlanKey, Subscription};
 use portolan_core::overrides::Mechanism;
 use portolan_federation::ProbeAnswer;
 use portolan_topology::estimate::replay::Recorder;
-use portolan_topology::estimate::{Context, Estimator, Outcome, PathStatus, Probe, Source, Zones};
+use portolan_topology::estimate::{Context, Estimator, Evidence, Outcome, PathStatus, Probe, Source, Zones};
 use portolan_topology::feedback::{CapacitySource, Estimate, Mode, Modes};
 use portolan_topology::flat_map::FlatMap;
 use portolan_topology::names::{ClusterName, Locality, ServiceId};
@@ -96,8 +97,8 @@ pub(super) struct Port {
     pub(super) evaluated_here: bool,
     modes: Modes,
     served: Plans,
-    /// The sources that are [`Source::mixed`].
-    mixed: Box<[Locality]>,
+    /// The plans whose calls go elsewhere than those of their source's plan in `served`, which is [`Source::mixed`] then.
+    mixed: Box<[(Call, Arc<ServedService>)]>,
     probes: FlatMap<Locality, Newest>,
     /// Set once every destination has been probed, until they change.
     all_probed: bool,
@@ -162,15 +163,13 @@ impl Port {
         }
         let (before, lists) =
             (std::mem::take(&mut self.served), |served: &Arc<ServedService>| served.endpoints.clone());
-        let mut mixed = Vec::new();
-        for Subscription { query, served, modes, .. } in subscriptions {
-            let other = self.served.insert(query.client.clone(), served.clone());
-            if other.is_some_and(|other| !destinations(&other).eq(destinations(served))) {
-                mixed.push(query.client.clone());
-            }
+        let subscriptions = Vec::from_iter(subscriptions);
+        for Subscription { query, served, modes, .. } in &subscriptions {
+            self.served.insert(query.client.clone(), served.clone());
             self.modes = *modes;
         }
-        self.mixed = mixed.into();
+        let differs = |it: &&Subscription| !destinations(&it.served).eq(destinations(&self.served[&it.query.client]));
+        self.mixed = subscriptions.into_iter().filter(differs).map(|it| (it.call(), it.served.clone())).collect();
         // Most new plans only move shares.
         if !(before.keys().eq(self.served.keys()) && before.values().map(lists).eq(self.served.values().map(lists))) {
             // A destination that becomes ready again is probed anew. If it refuses connections, no report will show that.
@@ -269,6 +268,20 @@ impl Port {
         !self.served.is_empty() && self.activity.as_ref().is_some_and(|activity| activity.refusal.is_total)
     }
 
+    /// The calls that cannot follow their source's plan, and for which every locality that they may use is unreachable.
+    pub(super) fn refused_calls(&self) -> impl Iterator<Item = &Call> {
+        let is_unreachable = |from: &Locality, to: &Locality| {
+            let mut paths = self.paths.iter().filter(|it| it.source == *from && it.destination == *to);
+            paths.any(|it| it.evidence == Evidence::NoConnection)
+                && self.probes.get(to).is_some_and(|it| !it.probe.answered)
+        };
+        self.mixed.iter().filter_map(move |(call, served)| {
+            let mut usable =
+                served.plan.priorities.iter().flatten().filter(|it| !it.unhealthy && it.ready > 0).peekable();
+            (usable.peek().is_some() && usable.all(|it| is_unreachable(&call.client, &it.locality))).then_some(call)
+        })
+    }
+
     pub(super) fn has_expired(&self, now: Duration) -> bool {
         self.served.is_empty() && now >= self.used + KEEP_UNSUBSCRIBED
     }
@@ -343,7 +356,7 @@ impl Port {
         let named = Vec::from_iter(recorder.iter().flat_map(|_| self.served.values()).map(|it| it.plan.to_plan()));
         let sources = self.served.iter().enumerate().map(|(index, (locality, served))| {
             let mut source = Source::new(named.get(index).unwrap_or(&served.plan));
-            source.mixed = self.mixed.contains(locality);
+            source.mixed = self.mixed.iter().any(|(call, _)| call.client == *locality);
             source.silent = activity.silent_until.get(locality).is_some_and(|until| now < *until);
             source
         });

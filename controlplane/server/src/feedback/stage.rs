@@ -386,8 +386,7 @@ impl Stage {
                     port.note_report(now);
                 }
             }
-            let query =
-                |it: Subscription| (Call { via: it.via, is_unmatched: it.is_unmatched, ..it.query.into() }, it.is_own);
+            let query = |it: Subscription| (it.call(), it.is_own);
             let queries = Box::from_iter(BTreeSet::from_iter(subscriptions.into_iter().map(query)));
             if self.queries.remove(&service).unwrap_or_default() != queries {
                 self.dirty.services.insert(service.clone());
@@ -521,10 +520,10 @@ impl Stage {
     /// Only the replica that runs the estimators has probes.
     fn publish_refused(&self) {
         let mut refused = Vec::new();
-        for (key, _) in self.ports.iter().filter(|(_, port)| self.replicas.evaluates() && port.is_refused()) {
-            let calls = self.queries.get(&key.service).into_iter().flatten().map(|(call, _)| call);
-            let calls = calls.filter(|call| self.port_key(call).as_ref() == Some(key));
-            refused.extend(calls.map(|call| Refused {
+        for (key, port) in self.ports.iter().filter(|_| self.replicas.evaluates()) {
+            let calls = port.is_refused().then(|| self.queries.get(&key.service)).flatten().into_iter().flatten();
+            let calls = calls.map(|(call, _)| call).filter(|call| self.port_key(call).as_ref() == Some(key));
+            refused.extend(calls.chain(port.refused_calls()).map(|call| Refused {
                 name: key.name(),
                 cluster: call.client.cluster.clone(),
                 dialed: call.via.as_ref().map(|via| via.dialed.clone()),

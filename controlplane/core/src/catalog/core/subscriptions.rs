@@ -37,6 +37,14 @@ pub struct Subscription {
     pub is_own: bool,
 }
 
+impl Subscription {
+    /// What its clients have asked for.
+    #[must_use]
+    pub fn call(&self) -> Call {
+        Call { via: self.via.clone(), is_unmatched: self.is_unmatched, ..self.query.clone().into() }
+    }
+}
+
 /// Keeps a query planned for the clients of another replica.
 #[derive(Debug)]
 pub struct Hold(#[expect(dead_code, reason = "its slot counts the references")] Arc<()>);
