@@ -3,6 +3,8 @@
 //! Raft guarantees equal policy at equal revisions only while every disk keeps what it has acknowledged. This check does not
 //! depend on Raft: each replica publishes its group, revision and a hash of its objects.
 
+mod restrictions;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -10,15 +12,13 @@ use portolan_federation::Federation;
 use portolan_federation::exchange::Entries;
 use portolan_federation::policy::{GroupPolicy, Machine};
 use portolan_topology::names::{ClusterName, NodeName};
-use portolan_topology::policy::Owner;
-use portolan_topology::policy::model::PolicyObject;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 
-use super::Refusal;
+use self::restrictions::Restrictions;
 use crate::catalog::LiveCatalog;
 use crate::tasks;
 use crate::tasks::changed;
@@ -78,7 +78,7 @@ impl Agreement {
         let (sender, own) = watch::channel(None);
         let tasks = [
             tasks::spawn("policy hash", publish(federation.clone(), sender)),
-            tasks::spawn("lost restrictions", follow_restrictions(federation.clone(), catalog)),
+            tasks::spawn("lost restrictions", restrictions::follow(federation.clone(), catalog)),
         ];
         Self { _tasks: Arc::new(tasks), federation, own }
     }
@@ -91,20 +91,6 @@ impl Agreement {
         let (own, records) = (self.own.borrow().clone(), self.federation.exchange().records().borrow().clone());
         let differs = |(name, entries): (&ClusterName, _)| Some((name.clone(), compare(own.as_ref()?, entries)?));
         awaited.chain(records.topic(TOPIC).filter_map(differs)).collect()
-    }
-
-    /// Refuses a group's first write, which would let calls leave their cluster again, while another group has restrictions.
-    /// A config cluster that owns them all is about to write them again.
-    pub(super) fn check_first_write(&self, writer: &Owner) -> Result<(), Refusal> {
-        let others = Restrictions::of_other_groups(&self.federation).into_iter();
-        let lost = others.filter(|(_, it)| *writer == Owner::Admin || it.owner.as_ref() != Some(writer));
-        let clusters = Vec::from_iter(lost.map(|(name, _)| name.to_string()));
-        let Some(first) = clusters.first() else { return Ok(()) };
-        let error = format!(
-            "the voters have lost their policy, and a write would lift the restrictions that {first} still has. Nothing was \
-             written. Run `portolan policy recover` against {first}, or start over with `portolan policy apply --force`"
-        );
-        Err(Refusal::conflict("LostRestrictions", error).with("clusters", clusters))
     }
 
     /// The other replicas of this cluster that have different objects at this replica's revision, with that revision.
@@ -135,53 +121,6 @@ async fn publish(federation: Arc<Federation>, own: watch::Sender<Option<Fingerpr
         federation.exchange().share(TOPIC, entries.clone());
         federation.exchange().gossip(TOPIC, entries);
         changed(&mut policy).await;
-    }
-}
-
-/// That some objects of a Raft group restrict where calls may go.
-#[derive(Serialize, Deserialize)]
-struct Restrictions {
-    group: String,
-    /// Their owner, if it is the same for all.
-    owner: Option<Owner>,
-}
-
-impl Restrictions {
-    fn of(group: &str, machine: &Machine) -> Option<Self> {
-        let mut owners = machine.policy().objects.values().filter_map(|stored| {
-            let PolicyObject::TrafficPolicy(policy) = &stored.object else { return None };
-            let has_regions = policy.spec.locality.as_ref().is_some_and(|it| it.allowed_regions.is_some());
-            (has_regions || policy.spec.stay_within.is_some()).then_some(&stored.owner)
-        });
-        let first = owners.next()?;
-        Some(Self { group: group.to_owned(), owner: owners.all(|it| it == first).then(|| first.clone()) })
-    }
-
-    /// Those of other groups, by cluster.
-    fn of_other_groups(federation: &Federation) -> Vec<(ClusterName, Self)> {
-        let group = federation.policy().group_policy().borrow().group.clone();
-        let records = federation.exchange().records().borrow().clone();
-        let read = |(name, entries): (&ClusterName, &Arc<Entries>)| {
-            let theirs: Self = serde_json::from_slice(entries.get(RESTRICTED)?).ok()?;
-            (group.as_ref() != Some(&theirs.group)).then(|| (name.clone(), theirs))
-        };
-        records.topic(TOPIC).filter_map(read).collect()
-    }
-}
-
-/// Voters that all lose their disks form an empty group, while learners keep the old one and its restrictions.
-async fn follow_restrictions(federation: Arc<Federation>, catalog: Arc<LiveCatalog>) {
-    let (mut policy, mut records) = (federation.policy().group_policy(), federation.exchange().records());
-    let mut last = false;
-    loop {
-        let exist = !Restrictions::of_other_groups(&federation).is_empty();
-        if std::mem::replace(&mut last, exist) != exist {
-            catalog.set_other_group_restricts(exist);
-        }
-        tokio::select! {
-            () = changed(&mut policy) => {}
-            () = changed(&mut records) => {}
-        }
     }
 }
 
