@@ -219,7 +219,12 @@ fn no_gateway(name: &ObjectName) -> (String, String) {
 
 fn no_connections(Refused { name, cluster, dialed }: &Refused) -> (String, String) {
     let subject = match dialed {
-        Some(dialed) => format!("{}:{} is routed to {name}, which", dialed.service, dialed.port),
+        Some(dialed) => {
+            // Only a cluster-local name is routed to a cluster-local backend.
+            let dialed =
+                ResourceName { service: dialed.service.clone(), port: PortRef::Number(dialed.port), ..name.clone() };
+            format!("{dialed} is routed to {name}, which")
+        }
         None => name.to_string(),
     };
     let message =
