@@ -1,0 +1,55 @@
+# WhatIf: a canary's share is predicted in a cluster whose Service has lost a port. It is served elsewhere.
+seed: 321304
+clusters:
+  - {"region":0,"replicas":1,"voter":true,"network":0}
+  - {"region":1,"replicas":1,"voter":false,"network":0}
+  - {"region":0,"replicas":3,"voter":false,"network":0,"one_zone":true}
+steps:
+  - {"wait":0,"event":{"Latency":{"milliseconds":20}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":0,"pods":3}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":1,"pods":3}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":2,"pods":1}}}
+  - {"wait":0,"event":{"Call":{"client":0,"call":{"cluster":1,"zone":0,"service":"cart.shop","name":"Clusterset","port":1},"rate":50}}}
+  - {"wait":0,"event":{"Call":{"client":1,"call":{"cluster":2,"zone":1,"service":"cart.shop","name":"ClusterLocal","port":0},"rate":100}}}
+  - {"wait":0,"event":{"Call":{"client":2,"call":{"cluster":1,"zone":1,"service":"cart.shop","name":"Namespaced","port":1},"rate":200}}}
+  - {"wait":0,"event":{"Call":{"client":3,"call":{"cluster":0,"zone":1,"service":"cart.shop","name":"Pod","port":0},"rate":50}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Policy":{"at":0,"target":{"Namespace":"shop"},"policy":{"quick_failback":true}}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart-canary.shop","cluster":0,"pods":1}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart-canary.shop","cluster":1,"pods":0}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart-canary.shop","cluster":2,"pods":1}}}
+  - {"wait":0,"event":{"Route":{"service":"cart.shop","route":{"canary_percent":10,"primary":true}}}}
+  - {"wait":2,"event":{"Rollout":{"service":"cart.shop","cluster":0}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":12,"event":"Heal"}
+  - {"wait":5,"event":{"Rehearse":{"scope":{"Region":1},"lose":true}}}
+  - {"wait":0,"event":{"Port":{"service":"cart.shop","cluster":0,"target":null}}}
+  - {"wait":1,"event":{"Edit":{"List":{"scope":{"Cluster":2},"listed":false}}}}
+  - {"wait":1,"event":{"Topology":{"cluster":0,"version":0}}}
+  - {"wait":1,"event":{"Topology":{"cluster":1,"version":0}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":1,"pods":2}}}
+  - {"wait":0,"event":"Heal"}
+  - {"wait":5,"event":{"Rehearse":{"scope":{"Cluster":1},"lose":true}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":12,"event":{"Port":{"service":"cart.shop","cluster":1,"target":9181}}}
+  - {"wait":1,"event":{"Surge":{"service":"cart.shop","cluster":1,"pods":1}}}
+  - {"wait":1,"event":{"Scale":{"service":"cart.shop","cluster":0,"pods":3}}}
+  - {"wait":1,"event":"Heal"}
+  - {"wait":0,"event":{"Rehearse":{"scope":{"Zone":[0,0]},"lose":true}}}
+  - {"wait":12,"event":{"Edit":{"Address":{"cluster":1}}}}
+  - {"wait":1,"event":{"Restart":{"cluster":1,"replica":0,"how":"Graceful","seconds":3}}}
+  - {"wait":1,"event":{"Topology":{"cluster":1,"version":0}}}
+  - {"wait":10,"event":"Heal"}
+  - {"wait":2,"event":{"Port":{"service":"cart.shop","cluster":1,"target":9081}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":5,"event":"Heal"}
+  - {"wait":1,"event":{"Rehearse":{"scope":{"Cluster":2},"lose":true}}}
+  - {"wait":1,"event":"Heal"}
+  - {"wait":2,"event":{"Rehearse":{"scope":{"Zone":[1,1]},"lose":true}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":1,"event":"Heal"}
+  - {"wait":1,"event":{"Rehearse":{"scope":{"Region":1},"lose":true}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":"Heal"}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Renew":{"cluster":1}}}

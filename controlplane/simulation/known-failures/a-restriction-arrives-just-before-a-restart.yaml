@@ -1,0 +1,48 @@
+# Standbys: a restriction removes all endpoints a second before the control plane stops. The oracle still expects a standby.
+seed: 321185
+clusters:
+  - {"region":0,"replicas":3,"voter":true,"network":0}
+  - {"region":1,"replicas":1,"voter":true,"network":0}
+  - {"region":2,"replicas":1,"voter":true,"network":0,"one_zone":true}
+steps:
+  - {"wait":0,"event":{"Latency":{"milliseconds":2}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":0,"pods":1}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":1,"pods":3}}}
+  - {"wait":0,"event":{"Call":{"client":0,"call":{"cluster":2,"zone":0,"service":"cart.shop","name":"Namespaced","port":1},"rate":200}}}
+  - {"wait":0,"event":{"Call":{"client":1,"call":{"cluster":2,"zone":1,"service":"cart.shop","name":"Ingress","port":0},"rate":200}}}
+  - {"wait":0,"event":{"Call":{"client":2,"call":{"cluster":1,"zone":1,"service":"cart.shop","name":"Clusterset","port":0,"streams":3},"rate":100}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Policy":{"at":2,"target":{"Port":["cart.shop",0]},"policy":{"stay_within":"Region","preference":"Region","quick_failback":false}}}}
+  - {"wait":0,"event":{"Restart":{"cluster":2,"replica":0,"how":"Graceful","seconds":30}}}
+  - {"wait":10,"event":"Heal"}
+  - {"wait":12,"event":{"Policy":{"at":0,"target":{"Namespace":"shop"},"policy":{"quick_failback":false,"guards":true}}}}
+  - {"wait":5,"event":{"Policy":{"at":2,"target":{"Port":["cart.shop",0]},"policy":{"allowed_regions":[2,1],"preference":"Region","quick_failback":false}}}}
+  - {"wait":1,"event":{"SlowLink":{"between":[0,1],"milliseconds":150}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":12,"event":{"Restart":{"cluster":0,"replica":1,"how":"Kill","seconds":86400}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":1,"event":"Heal"}
+  - {"wait":12,"event":{"Rehearse":{"scope":{"Cluster":1},"lose":false}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":5,"event":{"Weight":{"service":"cart.shop","cluster":1,"weight":3}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":"Heal"}
+  - {"wait":0,"event":{"Rehearse":{"scope":{"Zone":[2,0]},"lose":true}}}
+  - {"wait":12,"event":{"Weight":{"service":"cart.shop","cluster":1,"weight":3}}}
+  - {"wait":12,"event":{"Suspend":{"at":2,"seconds":5}}}
+  - {"wait":10,"event":"Heal"}
+  - {"wait":1,"event":{"Restart":{"cluster":1,"replica":0,"how":"Kill","seconds":3}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":5,"event":{"Weight":{"service":"cart.shop","cluster":2,"weight":3}}}
+  - {"wait":12,"event":{"Restart":{"cluster":2,"replica":0,"how":"RolledBack","seconds":86400}}}
+  - {"wait":1,"event":{"Scale":{"service":"cart.shop","cluster":1,"pods":3}}}
+  - {"wait":12,"event":"Heal"}
+  - {"wait":2,"event":{"Rehearse":{"scope":{"Zone":[2,0]},"lose":true}}}
+  - {"wait":12,"event":{"Suspend":{"at":2,"seconds":120}}}
+  - {"wait":1,"event":{"Partition":{"from":2,"to":0,"one_way":false,"pods":true}}}
+  - {"wait":12,"event":{"Partition":{"from":2,"to":1,"one_way":false,"pods":true}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":"Heal"}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Renew":{"cluster":2}}}

@@ -1,0 +1,54 @@
+# Home: with a warm-up and a capacity, a rollout moves a third of the calls to a zone whose pods are new too.
+seed: 321237
+clusters:
+  - {"region":0,"replicas":1,"voter":true,"network":0}
+  - {"region":1,"replicas":1,"voter":false,"network":0}
+  - {"region":2,"replicas":1,"voter":false,"network":0}
+steps:
+  - {"wait":0,"event":{"Latency":{"milliseconds":2}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":0,"pods":3}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":1,"pods":1}}}
+  - {"wait":0,"event":{"Scale":{"service":"feed.shop","cluster":1,"pods":2}}}
+  - {"wait":0,"event":{"Scale":{"service":"feed.shop","cluster":2,"pods":3}}}
+  - {"wait":0,"event":{"Call":{"client":0,"call":{"cluster":1,"zone":0,"service":"feed.shop","name":"Ingress","port":0},"rate":50}}}
+  - {"wait":0,"event":{"Call":{"client":1,"call":{"cluster":1,"zone":0,"service":"feed.shop","name":"Ingress","port":0,"delta":true},"rate":200}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Policy":{"at":0,"target":{"Namespace":"shop"},"policy":{"quick_failback":true}}}}
+  - {"wait":25,"event":{"Rollout":{"service":"feed.shop","cluster":1}}}
+  - {"wait":10,"event":"Settle"}
+  - {"wait":5,"event":{"Policy":{"at":0,"target":{"Namespace":"shop"},"policy":{"quick_failback":true,"guards":true}}}}
+  - {"wait":1,"event":{"Policy":{"at":1,"target":{"Port":["feed.shop",0]},"policy":{"retries":1,"quick_failback":true}}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Drain":{"at":2,"drain":{"scope":{"Zone":[2,1]},"service":null,"percent":100,"local":true,"seconds":90}}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Drains":[[1,{"scope":{"Cluster":0},"service":"cart.shop","percent":50,"local":false,"seconds":null}],[1,{"scope":{"Cluster":0},"service":null,"percent":100,"local":true,"seconds":40,"over":60}]]}}
+  - {"wait":10,"event":"Heal"}
+  - {"wait":2,"event":{"Drain":{"at":2,"drain":{"scope":{"Zone":[0,1]},"service":null,"percent":100,"local":false,"seconds":null,"over":60}}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":12,"event":{"Port":{"service":"cart.shop","cluster":2,"target":9181}}}
+  - {"wait":12,"event":{"Port":{"service":"cart.shop","cluster":1,"target":9181}}}
+  - {"wait":0,"event":{"Policy":{"at":1,"target":{"Service":"feed.shop"},"policy":{"retries":1,"quick_failback":true}}}}
+  - {"wait":1,"event":{"Policy":{"at":0,"target":{"Namespace":"shop"},"policy":{"quick_failback":true,"guards":true}}}}
+  - {"wait":0,"event":{"Policy":{"at":1,"target":{"Service":"feed.shop"},"policy":{"capacity":1000,"warmup":10,"retries":1,"quick_failback":true}}}}
+  - {"wait":2,"event":{"Port":{"service":"feed.shop","cluster":1,"target":null}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":2,"event":{"Rollout":{"service":"feed.shop","cluster":1}}}
+  - {"wait":5,"event":"Heal"}
+  - {"wait":0,"event":{"Rehearse":{"scope":{"Cluster":1},"lose":false}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Policy":{"at":1,"target":{"Service":"feed.shop"},"policy":{"quick_failback":true}}}}
+  - {"wait":1,"event":{"Port":{"service":"feed.shop","cluster":1,"target":null}}}
+  - {"wait":0,"event":{"Port":{"service":"feed.shop","cluster":1,"target":null}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":2,"event":{"Policy":{"at":0,"target":{"Namespace":"shop"},"policy":{"quick_failback":true,"guards":true}}}}
+  - {"wait":5,"event":{"Policy":{"at":0,"target":{"Namespace":"shop"},"policy":{"allowed_regions":[1],"warmup":10,"quick_failback":true}}}}
+  - {"wait":1,"event":{"Policy":{"at":0,"target":{"Namespace":"shop"},"policy":{"allowed_regions":[2,1],"capacity":1000,"retries":1,"quick_failback":true}}}}
+  - {"wait":2,"event":"Settle"}
+  - {"wait":12,"event":{"Policy":{"at":2,"target":{"Port":["feed.shop",0]},"policy":{"quick_failback":true}}}}
+  - {"wait":1,"event":"Settle"}
+  - {"wait":1,"event":{"Drain":{"at":1,"drain":{"scope":{"Zone":[1,1]},"service":"feed.shop","percent":100,"local":true,"seconds":90}}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":"Heal"}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Renew":{"cluster":1}}}

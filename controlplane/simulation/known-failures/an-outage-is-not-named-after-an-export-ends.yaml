@@ -1,0 +1,47 @@
+# Outages: a service whose pods refuse connections stops being exported. A peer no longer names its outage.
+seed: 321399
+clusters:
+  - {"region":0,"replicas":2,"voter":true,"network":0,"one_zone":true}
+  - {"region":1,"replicas":3,"voter":true,"network":0,"one_zone":true}
+  - {"region":2,"replicas":3,"voter":true,"network":0,"one_zone":true}
+steps:
+  - {"wait":0,"event":{"Latency":{"milliseconds":20}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":0,"pods":2}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":1,"pods":1}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":2,"pods":2}}}
+  - {"wait":0,"event":{"Scale":{"service":"feed.shop","cluster":0,"pods":3}}}
+  - {"wait":0,"event":{"Call":{"client":0,"call":{"cluster":1,"zone":1,"service":"feed.shop","name":"Pod","port":0},"rate":200}}}
+  - {"wait":0,"event":{"Call":{"client":1,"call":{"cluster":1,"zone":0,"service":"feed.shop","name":"Clusterset","port":0},"rate":200}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Policy":{"at":0,"target":{"Namespace":"shop"},"policy":{"quick_failback":true,"enforce":true}}}}
+  - {"wait":0,"event":{"Route":{"service":"feed.shop","route":{"canary_percent":40,"primary":true}}}}
+  - {"wait":0,"event":{"Pods":{"service":"feed.shop","scope":{"Cluster":0},"state":"Unready"}}}
+  - {"wait":5,"event":{"Pods":{"service":"feed.shop","scope":{"Cluster":1},"state":"Unready"}}}
+  - {"wait":12,"event":{"Pods":{"service":"feed.shop","scope":{"Cluster":2},"state":"Unready"}}}
+  - {"wait":0,"event":{"Leave":{"client":0}}}
+  - {"wait":12,"event":{"Call":{"client":0,"call":{"cluster":1,"zone":1,"service":"feed.shop","name":"Pod","port":0},"rate":100}}}
+  - {"wait":2,"event":"Settle"}
+  - {"wait":12,"event":{"Pods":{"service":"feed.shop","scope":{"Cluster":0},"state":"Unready"}}}
+  - {"wait":0,"event":{"Pods":{"service":"feed.shop","scope":{"Cluster":1},"state":"Unready"}}}
+  - {"wait":12,"event":{"Pods":{"service":"feed.shop","scope":{"Cluster":2},"state":"Unready"}}}
+  - {"wait":0,"event":{"Leave":{"client":1}}}
+  - {"wait":1,"event":{"Call":{"client":1,"call":{"cluster":1,"zone":0,"service":"feed.shop","name":"Clusterset","port":0},"rate":100}}}
+  - {"wait":2,"event":"Settle"}
+  - {"wait":1,"event":{"Pods":{"service":"feed.shop","scope":{"Cluster":0},"state":"Refusing"}}}
+  - {"wait":12,"event":{"Pods":{"service":"feed.shop","scope":{"Cluster":1},"state":"Refusing"}}}
+  - {"wait":2,"event":{"Pods":{"service":"feed.shop","scope":{"Cluster":2},"state":"Refusing"}}}
+  - {"wait":12,"event":{"Restart":{"cluster":1,"replica":0,"how":"Wiped","seconds":3}}}
+  - {"wait":1,"event":{"Restart":{"cluster":1,"replica":1,"how":"Wiped","seconds":3}}}
+  - {"wait":12,"event":{"Restart":{"cluster":1,"replica":2,"how":"Wiped","seconds":3}}}
+  - {"wait":1,"event":"Settle"}
+  - {"wait":1,"event":{"Edit":{"List":{"scope":{"Cluster":2},"listed":true}}}}
+  - {"wait":1,"event":{"Topology":{"cluster":1,"version":0}}}
+  - {"wait":5,"event":{"Export":{"namespace":"shop","cluster":0,"exported":false}}}
+  - {"wait":0,"event":{"Export":{"namespace":"shop","cluster":1,"exported":true}}}
+  - {"wait":0,"event":{"Edit":{"List":{"scope":{"Zone":[2,1]},"listed":false}}}}
+  - {"wait":2,"event":{"Topology":{"cluster":1,"version":0}}}
+  - {"wait":0,"event":{"FillDisk":{"cluster":2,"replica":2}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":"Heal"}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Renew":{"cluster":1}}}

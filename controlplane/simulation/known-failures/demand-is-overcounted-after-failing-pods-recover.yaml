@@ -1,0 +1,41 @@
+# WhatIf: under a policy with retries, a zone's demand is far too high 50 s after its failing pods have recovered.
+seed: 321404
+clusters:
+  - {"region":0,"replicas":1,"voter":true,"network":0}
+  - {"region":1,"replicas":1,"voter":false,"network":0}
+steps:
+  - {"wait":0,"event":{"Latency":{"milliseconds":2}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":0,"pods":3}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":1,"pods":2}}}
+  - {"wait":0,"event":{"Scale":{"service":"feed.shop","cluster":0,"pods":1}}}
+  - {"wait":0,"event":{"Scale":{"service":"feed.shop","cluster":1,"pods":1}}}
+  - {"wait":0,"event":{"Call":{"client":0,"call":{"cluster":1,"zone":0,"service":"cart.shop","name":"Pod","port":1},"rate":100}}}
+  - {"wait":0,"event":{"Call":{"client":1,"call":{"cluster":1,"zone":0,"service":"cart.shop","name":"Namespaced","port":0,"deadline":300},"rate":200}}}
+  - {"wait":0,"event":{"Call":{"client":2,"call":{"cluster":1,"zone":0,"service":"cart.shop","name":"Short","port":1},"rate":100}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Policy":{"at":0,"target":{"Namespace":"shop"},"policy":{"quick_failback":false,"enforce":true}}}}
+  - {"wait":0,"event":{"Route":{"service":"cart.shop","route":{"canary_percent":40,"primary":false}}}}
+  - {"wait":5,"event":{"Pods":{"service":"cart.shop","scope":{"Cluster":0},"state":"Unready"}}}
+  - {"wait":1,"event":{"Pods":{"service":"cart.shop","scope":{"Cluster":1},"state":"Unready"}}}
+  - {"wait":1,"event":{"Restart":{"cluster":1,"replica":0,"how":"Wiped","seconds":3}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Port":{"service":"cart.shop","cluster":1,"target":null}}}
+  - {"wait":5,"event":{"Port":{"service":"cart.shop","cluster":1,"target":null}}}
+  - {"wait":10,"event":"Heal"}
+  - {"wait":1,"event":{"Policy":{"at":0,"target":{"Namespace":"shop"},"policy":{"quick_failback":false,"enforce":true,"guards":true}}}}
+  - {"wait":0,"event":{"Policy":{"at":0,"target":{"Service":"cart.shop"},"policy":{"stay_within":"Cluster","allowed_regions":[1],"retries":1,"quick_failback":false,"enforce":true}}}}
+  - {"wait":5,"event":{"Source":{"cluster":1,"fault":"Empty"}}}
+  - {"wait":10,"event":"Heal"}
+  - {"wait":0,"event":{"Pods":{"service":"cart.shop","scope":{"Cluster":0},"state":"Failing"}}}
+  - {"wait":1,"event":{"Pods":{"service":"cart.shop","scope":{"Cluster":1},"state":"Failing"}}}
+  - {"wait":0,"event":{"Leave":{"client":1}}}
+  - {"wait":1,"event":{"Call":{"client":1,"call":{"cluster":1,"zone":0,"service":"cart.shop","name":"Namespaced","port":0,"deadline":300},"rate":100}}}
+  - {"wait":1,"event":"Settle"}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":1,"event":"Heal"}
+  - {"wait":1,"event":{"Rehearse":{"scope":{"Zone":[1,0]},"lose":false}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":"Heal"}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Renew":{"cluster":1}}}
