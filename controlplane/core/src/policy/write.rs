@@ -146,7 +146,8 @@ impl PolicyService {
         let policy = self.raft();
         let machine = policy.machine();
         let before = machine.policy().clone();
-        if before.revision == 0 && !options.force {
+        // The annotation that forces a custom resource may be older than the loss, so it is no consent.
+        if before.revision == 0 && !(options.force && owner == Owner::Admin) {
             self.agreement.check_first_write(&owner)?;
         }
         let (after, edits) = (preview(&before, &change), Edits::new(&before, &change));
