@@ -1,4 +1,4 @@
-# Home: with a warm-up and a capacity, a rollout moves a third of the calls to a zone whose pods are new too.
+# Home: warm-up lowers the capacity of new pods, so a rollout spills a third of the calls. The oracle counts their full capacity.
 seed: 321237
 clusters:
   - {"region":0,"replicas":1,"voter":true,"network":0}

@@ -200,12 +200,19 @@ impl Replica {
             self.state.has_lost_data.set(false);
             let (mut second, mut age) = (tokio::time::interval(Duration::from_secs(1)), READ_SECONDS);
             loop {
-                second.tick().await;
-                age += 1;
-                if !self.state.needs_reading.take() && !policy.has_changed()? && age < READ_SECONDS {
-                    continue;
+                tokio::select! {
+                    _ = second.tick() => {
+                        age += 1;
+                        if !self.state.needs_reading.take() && age < READ_SECONDS {
+                            continue;
+                        }
+                    }
+                    // Clients get new policy at once, and the replica may stop before the next second.
+                    changed = policy.changed() => {
+                        changed?;
+                        self.state.needs_reading.set(true);
+                    }
                 }
-                policy.mark_unchanged();
                 age = 0;
                 let get = |line| send(line, String::new());
                 let ((_, status), (_, policies)) = tokio::try_join!(get("GET status"), get("GET policies"))?;
