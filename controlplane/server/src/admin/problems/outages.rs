@@ -2,7 +2,7 @@
 //! result, so that any replica reports the outages of the whole cluster.
 
 use std::cell::LazyCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,6 +39,7 @@ const MAX_LISTED: usize = 100;
 
 /// Replicas share only messages, so these texts also mark their cause.
 const ABSENT: &str = "does not exist";
+const REFUSED: &str = "has no endpoint that accepts connections";
 const UNANSWERED: &str = "is not served until other clusters send their endpoints or policy";
 
 /// Each kind of outage, the exchange topic in which replicas share it, and its fix.
@@ -73,7 +74,7 @@ impl Outages {
         readiness: Readiness,
         exchange: Exchange,
     ) -> Self {
-        let (slot, found) = watch::channel(Default::default());
+        let (slot, found) = watch::channel(<[Found; 2]>::default());
         let (cache, gateways) = (xds.services().clone(), xds.gateways().clone());
         let Feedback { errors, refused, stranded, failing, .. } = feedback.clone();
         let task = tasks::spawn("outages", async move {
@@ -81,13 +82,15 @@ impl Outages {
             readiness.wait().await;
             let mut checks = tokio::time::interval(Duration::from_secs(1));
             checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-            let mut streaks = Streaks::default();
+            let (mut streaks, mut were_refused) = (Streaks::default(), BTreeSet::new());
             loop {
                 checks.tick().await;
                 let rises: Found = errors.lock().step().into_iter().map(errors_rising).collect();
                 let has_pods = |name: &Name| catalog.with_inputs(|inputs| has_pods(inputs, name));
                 let (refused, failing) = (refused.borrow().clone(), failing.borrow().clone());
-                let (names, mut lacking) = without_endpoints(unserved(&cache, &errors), &refused, &failing, has_pods);
+                let mut unserved = unserved(&cache, &errors);
+                continue_refusals(&mut were_refused, &refused, &slot.borrow()[0], &mut unserved);
+                let (names, mut lacking) = without_endpoints(unserved, &refused, &failing, has_pods);
                 stranded.send_replace(names);
                 lacking.extend(gateways.missing().iter().map(no_gateway));
                 let mut all = [streaks.lasting(lacking), rises.into_iter().take(MAX_LISTED).collect()];
@@ -124,6 +127,18 @@ fn unserved(cache: &ResourceCache, errors: &Mutex<Errors>) -> Vec<Unserved> {
     let (mut all, working) = (cache.unserved(), LazyCell::new(|| errors.lock().working()));
     all.retain(|it| it.cause != Cause::Unanswered || !working(&it.name));
     all
+}
+
+/// Removing pods that refuse connections does not end their outage, although without reports the name looks unused.
+/// `names` keeps those that were refused, until they are served again or nobody subscribes.
+fn continue_refusals(names: &mut BTreeSet<String>, refused: &[Refused], listed: &Found, unserved: &mut [Unserved]) {
+    // Only one replica has probes. The others have its messages.
+    let listed = listed.values().filter_map(|it| Some(it.split_once(REFUSED)?.0.trim_end().to_owned()));
+    let before = std::mem::replace(names, refused.iter().map(|it| it.name.to_string()).chain(listed).collect());
+    for it in unserved.iter_mut().filter(|it| before.contains(&it.name.to_string())) {
+        it.is_dialed = true;
+        names.insert(it.name.to_string());
+    }
 }
 
 /// The names whose calls find no endpoint, and the outages among them.
@@ -227,8 +242,7 @@ fn no_connections(Refused { name, cluster, dialed }: &Refused) -> (String, Strin
         }
         None => name.to_string(),
     };
-    let message =
-        format!("{subject} has no endpoint that accepts connections, and clients in {cluster} subscribe to it");
+    let message = format!("{subject} {REFUSED}, and clients in {cluster} subscribe to it");
     (message.clone(), message)
 }
 
