@@ -14,6 +14,8 @@ use portolan_topology::names::{NodeName, ServiceId, ZoneName};
 use portolan_xds::lrs::demand::{DemandKey, Meter, RECALL, Rates};
 use serde::{Deserialize, Serialize};
 
+use super::replicas::NameRate;
+
 /// The topic, and its only key.
 const TOPIC: &str = "held-demand";
 /// A service without any pod counts as called if it had calls this recently. It may have been scaled to zero for being idle.
@@ -31,26 +33,24 @@ pub(crate) type Failing = BTreeMap<Name, f64>;
 
 /// What a replica tells the others.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 struct Shared {
     stranded: Stranded,
     /// Each held rate, and the part of it that reports do not show.
     held: Vec<(DemandKey, f64, f64)>,
+    /// The held rates by name, without the calls that go on.
+    names: Vec<(DemandKey<CalledName>, f64)>,
 }
 
-/// Which of a zone's calls to a service are held.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Part {
-    /// All, because their ports are unknown, as after a restart.
-    All,
-    Named(CalledName),
-    /// Those that a lost replica held.
-    Inherited(NodeName),
-}
+/// The calls to one name, and the lost replica that held them before, if any.
+type Part = (DemandKey<CalledName>, Option<NodeName>);
 
 pub(super) struct Held {
     exchange: Exchange,
     /// Each rate and when it expires.
-    rates: BTreeMap<(DemandKey, Part), (f64, Duration)>,
+    rates: BTreeMap<Part, (f64, Duration)>,
+    /// The sums of `rates`.
+    names: Rates<CalledName>,
     own: Shared,
     others: BTreeMap<NodeName, (Bytes, Shared)>,
 }
@@ -69,9 +69,21 @@ fn may_be_same(a: Option<u16>, b: Option<u16>) -> bool {
     a.zip(b).is_none_or(|(a, b)| a == b)
 }
 
+/// Raises `rates` to those that are `held`.
+pub(super) fn at_least<'a, N: Ord + Clone + 'a>(
+    mut rates: Rates<N>,
+    held: impl Iterator<Item = (&'a DemandKey<N>, f64)>,
+) -> Rates<N> {
+    for (key, held) in held {
+        let rate = rates.entry(key.clone()).or_default();
+        *rate = rate.max(held);
+    }
+    rates
+}
+
 impl Held {
     pub(super) fn new(exchange: Exchange) -> Self {
-        Self { exchange, rates: BTreeMap::new(), own: Shared::default(), others: BTreeMap::new() }
+        Self { exchange, rates: BTreeMap::new(), names: Rates::new(), own: Shared::default(), others: BTreeMap::new() }
     }
 
     /// The least demand that this replica publishes.
@@ -79,10 +91,23 @@ impl Held {
         self.own.held.iter().map(|(key, rate, _)| (key, *rate))
     }
 
-    /// Whether this replica holds the calls to a name. Those to a Pod's name follow the service's.
-    pub(super) fn covers(&self, (service, zone, name): &DemandKey<CalledName>) -> bool {
-        let parts = [Part::All, Part::Named(CalledName { pod_in: None, ..name.clone() })];
-        parts.into_iter().any(|part| self.rates.contains_key(&((service.clone(), zone.clone(), name.scope), part)))
+    /// The rates that this replica holds, by name.
+    pub(super) fn names(&self) -> &Rates<CalledName> {
+        &self.names
+    }
+
+    /// Whether `name` is a Pod's, and this replica holds the calls to the same port of its service.
+    pub(super) fn covers_pod(&self, (service, zone, name): &DemandKey<CalledName>) -> bool {
+        let of_service = (service.clone(), zone.clone(), CalledName { pod_in: None, ..name.clone() });
+        name.pod_in.is_some() && self.names.contains_key(&of_service)
+    }
+
+    /// The demand for each name of `service`: what `meter` has, or more if that is held.
+    pub(super) fn demand_for(&self, meter: &Meter<CalledName>, service: &ServiceId) -> impl Iterator<Item = NameRate> {
+        let metered = meter.demand_for(service).map(|(zone, name, rate)| ((service.clone(), zone, name), rate));
+        let later = self.names.range((service.clone(), None, NameScope::Federation.into())..);
+        let held = later.take_while(|(key, _)| key.0 == *service).map(|(key, rate)| (key, *rate));
+        at_least(metered.collect(), held).into_iter().map(|((_, zone, name), rate)| (zone, name, rate))
     }
 
     /// For the whole cluster.
@@ -111,34 +136,30 @@ impl Held {
             for (key, rate) in meter.recent(service, within, now).filter(|(key, _)| key.2 == *scope) {
                 let named =
                     BTreeMap::from_iter(names.recent(service, within, now).filter(|(it, _)| is_in(key, &it.1, &it.2)));
-                if named.is_empty() {
-                    self.rates.entry((key.clone(), Part::All)).or_insert((rate, now));
-                } else if !self.rates.contains_key(&(key.clone(), Part::All)) {
-                    // After a change of route, the same calls are recent under two names.
-                    let scale = (rate / named.values().sum::<f64>()).min(1.0);
-                    for ((.., name), rate) in named.into_iter().filter(|(it, _)| may_be_same(it.2.port, *port)) {
-                        self.rates.entry((key.clone(), Part::Named(name.clone()))).or_insert((scale * rate, now));
-                    }
+                // After a change of route, the same calls are recent under two names.
+                let scale = (rate / named.values().sum::<f64>()).min(1.0);
+                for (key, rate) in named.into_iter().filter(|(it, _)| may_be_same(it.2.port, *port)) {
+                    self.rates.entry((key.clone(), None)).or_insert((scale * rate, now));
                 }
             }
         }
         let mut sums = Rates::new();
-        self.rates.retain(|(key, part), (rate, until)| {
-            let port = if let Part::Named(name) = part { name.port } else { None };
-            if ports.get(&name(key)).into_iter().flatten().any(|it| may_be_same(*it, port)) {
+        self.names.clear();
+        self.rates.retain(|(key @ (service, zone, name), _), (rate, until)| {
+            if ports.get(&(service.clone(), name.scope)).into_iter().flatten().any(|it| may_be_same(*it, name.port)) {
                 *until = now + FIRST_REPORTS;
             }
             if now < *until {
-                *sums.entry(key.clone()).or_default() += *rate;
+                *sums.entry((service.clone(), zone.clone(), name.scope)).or_default() += *rate;
+                *self.names.entry(key.clone()).or_default() += *rate;
             }
             now < *until
         });
         // The calls to the service's other ports go on, and count as they are now.
-        let named = self.rates.keys().filter(|(_, part)| matches!(part, Part::Named(_)));
-        for key in BTreeSet::from_iter(named.map(|(key, _)| key)) {
+        for (key, sum) in &mut sums {
             for (zone, name, rate) in names.demand_for(&key.0) {
-                if is_in(key, &zone, &name) && !self.covers(&(key.0.clone(), zone, name)) {
-                    *sums.entry(key.clone()).or_default() += rate;
+                if is_in(key, &zone, &name) && !self.names.contains_key(&(key.0.clone(), zone, name)) {
+                    *sum += rate;
                 }
             }
         }
@@ -147,7 +168,11 @@ impl Held {
             let failing = (rate - reported.get(&key).unwrap_or(&0.0)).max(0.0);
             (key, rate, failing)
         };
-        let own = Shared { stranded, held: sums.into_iter().map(unreported).collect() };
+        let own = Shared {
+            stranded,
+            held: sums.into_iter().map(unreported).collect(),
+            names: Vec::from_iter(self.names.clone()),
+        };
         if own != self.own {
             let payload = serde_json::to_vec(&own).ok().filter(|_| own != Shared::default());
             self.exchange.share_edits(TOPIC, vec![(TOPIC.to_owned(), payload.map(Bytes::from))]);
@@ -164,16 +189,13 @@ impl Held {
             let (payload, theirs) =
                 known.unwrap_or_else(|| (payload.clone(), serde_json::from_slice(payload).unwrap_or_default()));
             // It was only cut off.
-            theirs
-                .held
-                .iter()
-                .for_each(|(key, ..)| _ = self.rates.remove(&(key.clone(), Part::Inherited(node.clone()))));
+            theirs.names.iter().for_each(|(key, _)| _ = self.rates.remove(&(key.clone(), Some(node.clone()))));
             self.others.insert(node.clone(), (payload, theirs));
         }
         let remaining = 1.0 + shared.owners().count() as f64;
         for (node, (_, theirs)) in before.into_iter().filter(|(node, _)| !shared.contains(node)) {
-            for (key, rate, _) in theirs.held {
-                self.rates.insert((key, Part::Inherited(node.clone())), (rate / remaining, now + RECONNECT));
+            for (key, rate) in theirs.names {
+                self.rates.insert((key, Some(node.clone())), (rate / remaining, now + RECONNECT));
             }
         }
     }

@@ -45,7 +45,7 @@ pub(super) struct Clients {
     pub(super) names: Option<Vec<NameRate>>,
 }
 
-type NameRate = (Option<ZoneName>, CalledName, f64);
+pub(super) type NameRate = (Option<ZoneName>, CalledName, f64);
 
 impl Clients {
     fn is_empty(&self) -> bool {

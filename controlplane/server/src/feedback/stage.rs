@@ -17,7 +17,7 @@ use portolan_core::overrides::Mechanism;
 use portolan_core::tasks::changed;
 use portolan_federation::exchange::Entries;
 use portolan_federation::fleet::POLICY_FEEDBACK_FIELDS;
-use portolan_topology::changes::put;
+use portolan_topology::changes::{changes, put};
 use portolan_topology::estimate::{PathState, PathStatus, STEP, Zones};
 use portolan_topology::names::{Locality, ServiceId, ZoneName};
 use portolan_xds::lrs::demand::{Meter, RECALL, Rates};
@@ -29,7 +29,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::errors::Errors;
 use super::gossip::Gossip;
-use super::held::{Failing, Held, Stranded};
+use super::held::{Failing, Held, Stranded, at_least};
 use super::paths::PathShown;
 use super::port::{Port, PortKey, Ports, Probed, State};
 use super::probes::{Finished, Probes};
@@ -111,12 +111,12 @@ impl Stage {
     pub(super) fn new(inputs: Inputs, feed: Arc<Feed>, replicated: bool) -> (Self, Feedback) {
         let (exchange, records) = (inputs.federation.exchange().clone(), Records::new(inputs.disk.clone()));
         // With several replicas, the saved demand is not restored: its clients have moved to replicas that count it.
-        let demand = if replicated { Rates::new() } else { records.load_demand() };
+        let (demand, names) = if replicated { Default::default() } else { records.load_demand() };
         let mut stage = Self {
             started: Instant::now(),
             feed: feed.clone(),
             meter: Meter::new(demand, ORIGIN),
-            names: Meter::new(Rates::new(), ORIGIN),
+            names: Meter::new(names, ORIGIN),
             held_demand: Held::new(exchange.clone()),
             next_hold: ORIGIN,
             stranded: watch::Sender::default(),
@@ -148,6 +148,7 @@ impl Stage {
         for (key, state) in stage.records.load_ports() {
             stage.change(key, ORIGIN).adopt(Some(state), ORIGIN);
         }
+        stage.dirty.services.extend(stage.names.demand().map(|(key, _)| key.0.clone()));
         stage.update_controls();
         stage.publish_demand();
         stage.publish(ORIGIN);
@@ -284,29 +285,33 @@ impl Stage {
             return false;
         }
         self.next_hold = now + INTERVAL;
+        let held_before = self.held_demand.names().clone();
         let has_changed = self.held_demand.step(self.stranded.borrow().clone(), (&self.meter, &self.names), rates, now);
         self.failing.send_replace(self.held_demand.failing());
-        self.meter_names(now);
+        self.meter_names(&held_before, now);
         has_changed
     }
 
-    /// Held demand keeps its names.
-    fn meter_names(&mut self, now: Duration) {
+    fn meter_names(&mut self, held_before: &Rates<CalledName>, now: Duration) {
         let mut rates = self.feed.rates_by_name();
         for (service, _) in self.failing.borrow().keys() {
-            for (key, rate) in self.names.recent(service, RECALL, now).filter(|(key, _)| self.held_demand.covers(key)) {
+            for (key, rate) in self.names.recent(service, RECALL, now).filter(|it| self.held_demand.covers_pod(it.0)) {
                 rates.entry(key.clone()).or_insert(rate);
             }
         }
-        self.dirty.services.extend(self.names.changes(rates, now));
+        let (mut changed, held) = (self.names.changes(rates, now), self.held_demand.names());
+        changed.extend(changes(held_before, held, PartialEq::eq).map(|change| change.key.0.clone()));
+        if !changed.is_empty() {
+            let metered = self.names.demand().filter(|(key, _)| key.2.pod_in.is_none());
+            let metered = metered.map(|(key, rate)| (key.clone(), rate)).collect();
+            self.records.names = Some(at_least(metered, held.iter().map(|(key, rate)| (key, *rate))));
+        }
+        self.dirty.services.extend(changed);
     }
 
     fn publish_demand(&mut self) {
-        let mut rates = Rates::from_iter(self.meter.demand().map(|(key, rate)| (key.clone(), rate)));
-        for (key, held) in self.held_demand.rates() {
-            let rate = rates.entry(key.clone()).or_default();
-            *rate = rate.max(held);
-        }
+        let metered = self.meter.demand().map(|(key, rate)| (key.clone(), rate)).collect();
+        let rates = at_least(metered, self.held_demand.rates());
         let (mut demand, mut local) = (Vec::new(), LocalDemand::new());
         for ((service, zone, scope), &rate) in &rates {
             match scope {
@@ -314,7 +319,7 @@ impl Stage {
                 NameScope::Cluster => local.entry(service.clone()).or_default().push((zone.clone(), rate)),
             }
         }
-        let changes = portolan_topology::changes::changes(&self.local_demand, &local, PartialEq::eq);
+        let changes = changes(&self.local_demand, &local, PartialEq::eq);
         self.dirty.services.extend(changes.map(|change| change.key.clone()));
         self.local_demand = local;
         let demand = Demand::from_iter(demand);
@@ -471,7 +476,7 @@ impl Stage {
             let own = self.queries.get(service).into_iter().flatten().filter(|(_, is_own)| *is_own);
             let queries = own.map(|(call, _)| call.clone()).collect();
             let local_demand = self.local_demand.get(service).cloned().unwrap_or_default();
-            let names = Some(self.names.demand_for(service).collect());
+            let names = Some(self.held_demand.demand_for(&self.names, service).collect());
             (service.clone(), Clients { queries, local_demand, names })
         });
         self.replicas.share_clients(clients);
@@ -536,7 +541,7 @@ impl Stage {
     fn findings(&self, service: &ServiceId) -> Findings {
         let ports = self.ports.range(PortKey::all_of(service)).filter_map(|(_, port)| port.state.findings.clone());
         let clients = self.replicas.clients(service);
-        let names = called_names(&clients, self.names.demand_for(service));
+        let names = called_names(&clients, self.held_demand.demand_for(&self.names, service));
         let others = clients.iter().flat_map(|it| it.local_demand.iter().cloned());
         let mut local_demand: BTreeMap<Option<ZoneName>, f64> = BTreeMap::new();
         for (zone, rate) in others.chain(self.local_demand.get(service).into_iter().flatten().cloned()) {

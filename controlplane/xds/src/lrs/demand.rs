@@ -89,7 +89,7 @@ impl<N: Ord + Clone + From<NameScope>> Meter<N> {
         let resumed = |rate| Series {
             stepped: now.saturating_sub(SMOOTHING),
             held_until: now + RECONNECT,
-            called: now..now + RECONNECT,
+            called: now.saturating_sub(STEADY)..now + RECONNECT,
             ..Series::new(rate, now)
         };
         let series = saved.into_iter().map(|(key, rate)| (key, resumed(rate))).collect();
