@@ -87,19 +87,27 @@ pub(in crate::catalog) fn follow(stable: &Plan, own: &Plan, policy: &Effective) 
     (with(priorities), borrowed)
 }
 
-/// The weights at which the canary's entries in a cluster get as much as the stable backend's do there. One that is being
-/// drained keeps its share if the others can take the rest.
+/// The weights at which the canary's entries in a cluster get as much as the stable backend's do there. Those that a drain or
+/// a failback paces keep their shares, if the others can make up the difference.
 fn scaled(own: &[&PlannedLocality], stable: &[&PlannedLocality]) -> Vec<f64> {
     let share = |entries: &[&PlannedLocality]| entries.iter().map(|it| it.share).sum::<f64>();
-    let is_leaving = |it: &PlannedLocality| match it.because {
-        Reason::Ramping { from, to } => to < from,
+    let is_steady =
+        |it: &&PlannedLocality| !is_limited(it) && !is_drained(it) && !matches!(it.because, Reason::Ramping { .. });
+    let is_paced = |it: &PlannedLocality| match it.because {
+        Reason::Ramping { from, to } => to < from || own.iter().any(is_steady),
         _ => matches!(it.because, Reason::Drained { .. }) && it.share > 0.0,
     };
-    let keeps = share(own) < share(stable) && !own.iter().all(|it| is_leaving(it));
-    let kept = |it: &PlannedLocality| (keeps && is_leaving(it)).then(|| weight(stable) * it.share / share(stable));
-    let rest = Vec::from_iter(own.iter().copied().filter(|it| kept(it).is_none()));
-    let scale = (weight(stable) - own.iter().filter_map(|it| kept(it)).sum::<f64>()) / weight(&rest);
-    own.iter().map(|it| kept(it).unwrap_or(scale * f64::from(it.weight.get()))).collect()
+    let (paced, rest): (Entries<'_>, Entries<'_>) = own.iter().partition(|it| is_paced(it));
+    if paced.is_empty() || rest.is_empty() || share(stable) == 0.0 {
+        let scale = weight(stable) / weight(own);
+        return own.iter().map(|it| scale * weight(&[it])).collect();
+    }
+    // They shrink with the cluster's share, but not below what the stable backend has in the same zones.
+    let theirs = stable.iter().filter(|it| paced.iter().any(|own| own.locality == it.locality)).map(|it| it.share);
+    let part = (share(stable) / share(own)).max(theirs.sum::<f64>() / share(&paced)).min(1.0);
+    let per_share = part * weight(stable) / share(stable);
+    let scale = (weight(stable) - per_share * share(&paced)) / weight(&rest);
+    own.iter().map(|it| if is_paced(it) { per_share * it.share } else { scale * weight(&[it]) }).collect()
 }
 
 /// Whether the canary has no ready pod in the client's cluster, for a reason that does not affect the stable backend.

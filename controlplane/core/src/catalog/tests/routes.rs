@@ -6,6 +6,7 @@ use portolan_topology::plan::Solution;
 use portolan_topology::service::EndpointCounts;
 use portolan_topology::view::{LocalityFacts, ServiceView};
 
+use super::seconds;
 use super::world::{World, present, query, service, shown};
 use crate::catalog::call::{BackendRef, Call, Via, follow, resolve};
 use crate::catalog::core::Key;
@@ -110,6 +111,34 @@ fn a_canary_leaves_the_zone_that_the_stable_backend_avoids() {
             let owner = if borrowed.contains(&largest.locality) { &stable } else { &own };
             assert_eq!(owner.endpoints[&largest.locality][0].address.to_string(), expected, "{limit:?}");
         }
+    }
+}
+
+#[test]
+fn a_canary_fails_back_on_the_ramp_although_only_one_backend_runs_in_the_next_cluster() {
+    for wider in ["main.shop", "next.shop"] {
+        let set = |world: &mut World, [main, next]: [&str; 2]| {
+            world.local("main.shop", &[("e1", &[main]), ("e2", &["10.0.0.2:80"])]);
+            world.local("next.shop", &[("e1", &[next]), ("e2", &["10.0.1.2:80"])]);
+        };
+        let (mut world, ready) = (World::new(), ["10.0.0.1:80", "10.0.1.1:80"]);
+        set(&mut world, ready);
+        world.remote("east-b", wider, &[("e2", &["10.1.0.1:80", "10.1.0.2:80", "10.1.0.3:80"])]);
+        let answers = ["main.shop", "next.shop"].map(|it| world.watch(query(it, "e1/east-a")));
+        set(&mut world, ["10.0.0.1:80!", "10.0.1.1:80!"]);
+        world.wait(seconds(10));
+        set(&mut world, ready);
+        let mut ramping = 0;
+        for _ in 0..120 {
+            world.wait(seconds(1));
+            let [stable, own] = answers.each_ref().map(|it| present(&it.borrow()));
+            let plans = [stable.plan.to_plan(), follow(&stable.plan, &own.plan.to_plan(), &own.policy).0];
+            let [theirs, ours] = plans
+                .map(|plan| plan.priorities[0].iter().find(|it| it.locality == plan.client).map_or(0.0, |it| it.share));
+            assert!((ours - theirs).abs() < 0.01, "{ours} instead of {theirs}, with {wider} in two clusters");
+            ramping += u32::from(ours > 0.0 && ours < 1.0);
+        }
+        assert!(ramping > 10);
     }
 }
 
