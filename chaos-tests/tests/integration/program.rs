@@ -1,7 +1,7 @@
 //! The binary as users and the runner start it: exit statuses, messages, and child processes that never outlive the
 //! runner.
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
@@ -234,15 +234,16 @@ fn addresses(folder: &Path) -> Vec<SocketAddr> {
     backends.chain([control_plane]).collect()
 }
 
-/// Waits until `address` refuses connections.
+/// Waits until `address` refuses connections, for up to a minute: a process that is writing to a busy disk exits only after the write.
 fn wait_until_gone(address: SocketAddr) {
-    // An open connection closes when the process exits, but an exiting process may still accept new ones. A process
-    // that is writing to a busy disk exits only after the write.
-    for _ in 0..1000 {
-        let Ok(stream) = TcpStream::connect(address) else { return };
-        stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
-        let ended = std::io::copy(&mut &stream, &mut std::io::sink());
-        assert!(!ended.is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock), "{address} still answers");
+    // Only a new connection can tell. One that was made while the listener closed may never get a reset.
+    for _ in 0..600 {
+        let stream = match TcpStream::connect(address) {
+            Err(error) if matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset) => return,
+            connected => connected.unwrap(),
+        };
+        stream.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
+        drop(std::io::copy(&mut &stream, &mut std::io::sink()));
     }
     panic!("{address} still answers");
 }
