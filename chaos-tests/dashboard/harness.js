@@ -108,7 +108,7 @@ export class Lab {
     this.defer(stop);
     /** @param {RegExp} pattern */
     const prints = (pattern) => eventually(() => pattern.exec(output) ?? assert.fail(`expected ${pattern} in:\n${output.slice(-3000)}`));
-    return { stop, prints };
+    return { stop, prints, pressEnter: () => child.stdin.write('\n') };
   }
 
   /**

@@ -17,14 +17,20 @@ const cell = (page, kind, source, column) => page.locator(`.matrix .${kind} [dat
 
 test('a region loss', async (t) => {
   const lab = new Lab(t);
-  const runner = lab.start(['run', 'chaos-tests/dashboard/region-loss.yaml', '--keep', '--report', join(REPORT, 'scenario')]);
+  const command = ['run', 'chaos-tests/dashboard/region-loss.yaml', '--keep', '--report', join(REPORT, 'scenario')];
+  const runner = lab.start(command, { PORTOLAN_TEST_PACED_STEPS: '1' });
+  /** Lets the next step happen, and waits until the runner prints `action`. */
+  const step = (/** @type {RegExp} */ action) => {
+    runner.pressEnter();
+    return runner.prints(action);
+  };
   const link = async (/** @type {string} */ name) => (await runner.prints(new RegExp(`dashboard of ${name}: (\\S+)`)))[1];
   const east = await lab.open(await link('use1-a'));
   const west = await lab.open(await link('usw2-a'), { colorScheme: 'dark' });
   const local = 'us-east-1a/use1-a';
 
   /**
-   * The scenario does not wait, so the phases after a failed one could only time out.
+   * Each phase starts from the state that the previous one left, so the first failure ends the test.
    * @param {string} name
    * @param {() => Promise<void>} check
    */
@@ -43,7 +49,10 @@ test('a region loss', async (t) => {
   });
 
   await phase('failed calls show as errors, and the loss as a 70/30 split', async () => {
+    await step(/fail 50% of calls/);
     await shows(cell(east, 'measured', local, 'use1-a'), /% errors/);
+    await step(/\bheal\b/);
+    await step(/kill region us-east \(backends\)/);
     await shows(cluster(east, 'use1-a'), /fresh 0\/4 ready/);
     await east.getByLabel('Group by').selectOption('region');
     await shows(cell(east, 'measured', local, 'cross-zone'), /^100%$/);
@@ -67,6 +76,7 @@ test('a region loss', async (t) => {
   });
 
   await phase('the lost control plane keeps its data on screen, with its age', async () => {
+    await step(/kill region us-east \(control plane\)/);
     await shows(east.locator('#banner'), /does not answer.*This data is [3-9] s old/);
     await shows(panel(east, 'Traffic'), /as of \d+ s ago/);
     await shows(cell(east, 'planned', 'euw1-b', 'euw1-b'), /^100%/);
@@ -85,6 +95,7 @@ test('a region loss', async (t) => {
   });
 
   await phase('both pages recover without a reload', async () => {
+    await step(/restart region us-east/);
     await shows(east.locator('#connection'), /Live$/);
     await shows(east.locator('#banner'), /^$/);
     await shows(west.locator('.stats'), /6 of 6/);

@@ -1,4 +1,5 @@
 # The dashboard's tests watch this: us-east fails some calls, loses its backends, then its control planes, and then recovers.
+# Each step waits for the test, so the times are the earliest ones. The test also ends the run.
 apiVersion: portolan.dev/v1alpha1
 kind: Scenario
 metadata: {name: dashboard}
@@ -21,6 +22,6 @@ spec:
     - {name: backends, at: 14s, kill: {scope: {region: us-east}, what: [backends]}}
     - {name: control-planes, at: 34s, kill: {scope: {region: us-east}, what: [controlPlane]}}
     - {name: restart, at: 48s, restart: {scope: {region: us-east}}}
-  duration: 55s
+  duration: 10m
   expect:
     - {name: in-zone, from: 2s, until: 14s, inZoneSharePercent: {min: 99}}

@@ -111,6 +111,13 @@ fn write_line(line: &str) {
     let _ = writeln!(out, "{line}").and_then(|()| out.flush());
 }
 
+/// The lines of standard input. They are read on a thread that does not delay the process's exit.
+pub(crate) fn input_lines() -> tokio::sync::mpsc::UnboundedReceiver<String> {
+    let (read, lines) = tokio::sync::mpsc::unbounded_channel();
+    std::thread::spawn(move || std::io::stdin().lines().map_while(Result::ok).try_for_each(|line| read.send(line)));
+    lines
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

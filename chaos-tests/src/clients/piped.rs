@@ -144,8 +144,7 @@ impl Route {
 pub(crate) async fn serve(options: Options) -> anyhow::Result<()> {
     let timeout = Duration::from_millis(options.timeout_ms);
     print(&serde_json::json!({"client": "rust", "version": env!("CARGO_PKG_VERSION")}));
-    let (read, mut ids) = mpsc::unbounded_channel();
-    std::thread::spawn(move || std::io::stdin().lines().map_while(Result::ok).try_for_each(|id| read.send(id)));
+    let mut ids = crate::terminal::input_lines();
     let mut connected = None;
     while let Some(id) = ids.recv().await {
         let route = match &connected {

@@ -36,7 +36,7 @@ use crate::measure::{Arrival, Backend, BackendId, Client, Record};
 use crate::report::{self, Verdict};
 use crate::runner::load::{Clients, Load};
 use crate::scenario::{Experiment, Scenario};
-use crate::terminal::{Terminal, Tone};
+use crate::terminal::{Terminal, Tone, input_lines};
 use crate::verdict::{Evaluation, Observations, Outcome, Trouble, evaluate};
 
 /// How long the Raft group may take to form.
@@ -47,6 +47,8 @@ const POLICY_WITHIN_BLOCKED: Duration = Duration::from_secs(5);
 const DRAW_EVERY: Duration = Duration::from_millis(500);
 /// The interval of progress lines when there is no live table, and of checks that all processes are running.
 const LINE_EVERY: Duration = Duration::from_secs(5);
+/// With this variable, each step also waits for a line on standard input, so that a test can inspect every state.
+const PACED: &str = "PORTOLAN_TEST_PACED_STEPS";
 
 /// The scenario and settings of a run.
 #[derive(Debug)]
@@ -338,7 +340,11 @@ impl Run {
                 removed: &mut removed,
             };
             let steps = async {
+                let mut input = std::env::var_os(PACED).map(|_| input_lines());
                 for (at, cue) in cues {
+                    if let (Cue::Step(_), Some(input)) = (cue, &mut input) {
+                        input.recv().await.context("standard input ended before the last step")?;
+                    }
                     stage.wait_until(at).await?;
                     stage.cue(cue).await?.inspect(|line| terminal.say(line));
                 }
