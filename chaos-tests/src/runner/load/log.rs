@@ -22,8 +22,8 @@ pub struct Log {
 struct Kept {
     calls: Vec<Call>,
     earlier: Vec<EarlierAttempt>,
-    /// How often each message was seen.
-    errors: BTreeMap<String, usize>,
+    /// The first message of each kind, and how often that kind was seen.
+    errors: BTreeMap<String, (String, usize)>,
     /// Whether new calls are discarded.
     closed: bool,
     /// The number of calls that [`Log::live`] has already counted.
@@ -54,6 +54,7 @@ impl Log {
         earlier: impl Iterator<Item = (BackendId, Duration, Duration)>,
         error: Option<String>,
     ) {
+        let error = error.map(|error| (without_durations(&error), error));
         let mut kept = self.kept.lock();
         if kept.closed {
             return;
@@ -61,10 +62,10 @@ impl Log {
         let index = kept.calls.len();
         kept.calls.push(call);
         kept.earlier.extend(earlier.map(|(backend, start, end)| EarlierAttempt { call: index, backend, start, end }));
-        if let Some(error) = error
-            && (kept.errors.len() < KINDS_OF_ERRORS || kept.errors.contains_key(&error))
+        if let Some((kind, error)) = error
+            && (kept.errors.len() < KINDS_OF_ERRORS || kept.errors.contains_key(&kind))
         {
-            *kept.errors.entry(error).or_default() += 1;
+            kept.errors.entry(kind).or_insert((error, 0)).1 += 1;
         }
     }
 
@@ -105,8 +106,17 @@ impl Log {
             .into_iter()
             .filter_map(|attempt| new_indices[attempt.call].map(|call| EarlierAttempt { call, ..attempt }))
             .collect();
-        (calls, earlier, errors)
+        (calls, earlier, errors.into_values().collect())
     }
+}
+
+/// gRPC libraries put a call's own timing into its error, so that no two timeouts have the same message.
+fn without_durations(message: &str) -> String {
+    let is_duration = |word: &str| {
+        let number = word.trim_end_matches('.').strip_suffix('s');
+        number.is_some_and(|it| it.trim_end_matches(['m', 'n']).parse::<f64>().is_ok())
+    };
+    message.split([' ', ',']).filter(|word| !is_duration(word)).collect()
 }
 
 #[cfg(test)]
@@ -117,6 +127,19 @@ mod tests {
         let start = Duration::from_millis(start);
         let backend = Some(BackendId(0));
         Call { client: ClientId(1), start, sent: start, end: start, backend, callee: None, ok: start.is_zero() }
+    }
+
+    #[tokio::test]
+    async fn errors_that_differ_only_in_durations_count_as_one() {
+        let log = Log::new(Instant::now());
+        let late =
+            |millis| format!("Deadline exceeded after 1.{millis:03}s,LB pick: {millis}ms,remote_addr=10.0.0.1:80");
+        let others = ["refused by 10.0.0.1:80", "refused by 10.0.0.2:80", "status 503", "status 504"].map(String::from);
+        for error in (0..100).map(late).chain(others) {
+            log.push(call(1), std::iter::empty(), Some(error));
+        }
+        let (_, _, errors) = log.take(Duration::MAX);
+        assert_eq!((errors[&late(0)], errors.len()), (100, 5));
     }
 
     #[tokio::test]
