@@ -1,7 +1,9 @@
 import json
 import time
+from pathlib import Path
 
-from callers import Clients
+from callers import CALLERS, Clients
+from lab import PLANES, PORTOLAN
 
 RATE = 120
 
@@ -106,3 +108,19 @@ class SharesWithStockPolicies(Shares):
     def setUp(self):
         super().setUp()
         self.policy(loadBalancer={"leastRequest": {"choiceCount": 2}})
+
+
+class NodeWithoutThePackage(Clients):
+    def test_a_short_ramp_makes_it_reconnect_about_once_a_second(self):
+        program = Path(__file__).parent / "../interop/clients/node/caller.js"
+        self.commands = {"node": ["env", f"NODE_PATH={CALLERS}/node/node_modules", "node", str(program)]}
+        drained, other = self.backend("drained"), self.backend("other", zone="east-b")
+        self.publish([drained, other])
+        plaintext = f"bootstrap grpc --topology topology.json --zone east-a --server {PLANES['east']}:7445 --plaintext"
+        load(callers := self.start(["node"], bootstrap=self.output(PORTOLAN, *plaintext.split())))
+        self.until(lambda: self.portolan("drain zone=east-a --reason test --over 4s"))
+        time.sleep(7)
+        self.assertEqual(set(callers[0].answers(time.monotonic() - 1)), {"other"})
+        # The ramp has 20 steps. Its start and its end also change the priorities.
+        self.assertTrue(3 <= len(other.connections) <= 8, len(other.connections))
+        self.assert_no_failure(callers)

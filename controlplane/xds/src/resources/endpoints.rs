@@ -12,6 +12,7 @@ use portolan_topology::names::ZoneName;
 use portolan_topology::plan::{PlannedLocality, Reason};
 use portolan_topology::service::{Endpoint, Health};
 use prost::Message;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::build::Recipient;
 use super::groups::{self, Group};
@@ -154,4 +155,15 @@ fn lb_endpoint(endpoint: &Endpoint, unhealthy: bool, service: &ServedService, to
         endpoint: Some(ProtoEndpoint { address: Some(socket_address(endpoint.address)), ..ProtoEndpoint::default() }),
         metadata: (!fields.is_empty()).then(|| OrderedMetadata::new(shard::NAMESPACE, fields)),
     }
+}
+
+/// A hash of an encoded assignment without its weights, and without the order of its localities, which may follow them.
+pub(super) fn unweighted_hash(bytes: &[u8]) -> Option<u64> {
+    let mut assignment = ClusterLoadAssignment::decode(bytes).ok()?;
+    let localities = std::mem::take(&mut assignment.endpoints).into_iter().map(|mut locality| {
+        locality.load_balancing_weight = None;
+        locality.lb_endpoints.iter_mut().for_each(|it| it.load_balancing_weight = None);
+        xxh3_64(&locality.encode_to_vec())
+    });
+    Some(localities.fold(xxh3_64(&assignment.encode_to_vec()), u64::wrapping_add))
 }

@@ -3,7 +3,7 @@
 //! Everything except [`cache`] is a pure function. Streams, subscriptions and nonces belong to [`crate::xds`].
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
@@ -155,6 +155,8 @@ struct Inner {
     field: Bytes,
     /// The resource itself, at the end of `field`.
     bytes: Bytes,
+    /// See [`endpoints::unweighted_hash`]. Few clients need it.
+    unweighted: OnceLock<Option<u64>>,
 }
 
 /// Protobuf field numbers: `type_url` and `value` in an `Any`, and the `Any` itself in both a state-of-the-world
@@ -193,7 +195,7 @@ impl Encoded {
         let field = Bytes::from(field);
         let version = Version(xxh3_64(bytes));
         let bytes = field.slice(field.len() - bytes.len()..);
-        Self(Arc::new(Inner { kind, name, assignment, version, field, bytes }))
+        Self(Arc::new(Inner { kind, name, assignment, version, field, bytes, unweighted: OnceLock::new() }))
     }
 
     /// Its kind.
@@ -231,6 +233,12 @@ impl Encoded {
     #[must_use]
     pub fn field(&self) -> &Bytes {
         &self.0.field
+    }
+
+    /// Whether two ClusterLoadAssignments have the same endpoints in the same priorities, whatever their weights.
+    pub(crate) fn has_endpoints_of(&self, other: &Self) -> bool {
+        let hash = |it: &Self| *it.0.unweighted.get_or_init(|| endpoints::unweighted_hash(it.bytes()));
+        hash(self).is_some() && hash(self) == hash(other)
     }
 }
 

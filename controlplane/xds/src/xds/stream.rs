@@ -30,7 +30,8 @@ use crate::resources::cache::{Dialer, Wanted, Watch, Watcher};
 use crate::resources::class::ClientClass;
 use crate::resources::gateway::is_own;
 use crate::resources::name::{clusters_of, is_cluster_local};
-use crate::resources::{Kind, Lookup, variant};
+use crate::resources::variant::{self, Variant};
+use crate::resources::{Kind, Lookup};
 use crate::xds_common::budget::{Account, Charge};
 use crate::xds_common::locality::{NodeLocality, source_of};
 use crate::xds_common::misuse::ANONYMOUS;
@@ -40,6 +41,8 @@ use crate::xds_common::{NAMESPACE, metadata};
 
 /// Changes within this interval after a response are batched and sent when it ends.
 const BATCH: Duration = Duration::from_millis(20);
+/// Stock grpc-js reconnects to every backend at each update. It gets this long for its calls between the steps of a ramp.
+const RECONNECT_PAUSE: Duration = Duration::from_secs(1);
 /// A stream is closed if its client reads nothing for this long.
 pub(super) const STALL: Duration = Duration::from_secs(60);
 /// What a subscribed name costs, in bytes, besides two copies of its text.
@@ -324,10 +327,13 @@ impl<V: Wire> State<V> {
                 self.flush_at = self.flush_at.or(self.protocol.is_dirty().then(Instant::now));
             }
             self.hear(cx)?;
-            match self.flush_at {
+            match self.next_flush() {
                 Some(at) if at <= Instant::now() => self.flush(),
                 Some(at) => {
                     let timer = self.timer.get_or_insert_with(|| Box::pin(sleep_until(at)));
+                    if timer.deadline() != at {
+                        timer.as_mut().reset(at);
+                    }
                     if timer.as_mut().poll(cx).is_pending() {
                         return Poll::Pending;
                     }
@@ -338,6 +344,13 @@ impl<V: Wire> State<V> {
                     return Poll::Pending;
                 }
             }
+        }
+    }
+
+    fn next_flush(&self) -> Option<Instant> {
+        match (self.identity.class, self.identity.variant) {
+            (ClientClass::GrpcJs, Variant::Plain) => self.protocol.pace_weights(self.flush_at?, RECONNECT_PAUSE),
+            _ => self.flush_at,
         }
     }
 

@@ -368,6 +368,20 @@ impl AckState {
         !self.dirty.is_empty() || !self.again.is_empty()
     }
 
+    /// Whether all that is due is new weights for endpoints that the client holds.
+    pub(in crate::xds) fn has_only_new_weights(&self) -> bool {
+        let is_reweighted =
+            |entry: &Entry| entry.wanted().zip(entry.held.as_ref()).is_some_and(|(new, old)| new.has_endpoints_of(old));
+        self.again.is_empty()
+            && self.doubtful.is_empty()
+            && self.dirty.iter().all(|name| self.entries.get(name).is_some_and(|entry| is_reweighted(entry)))
+    }
+
+    /// When the client last ACKed new content.
+    pub(in crate::xds) fn accepted_at(&self) -> Option<Instant> {
+        self.entries.values().filter_map(|entry| entry.accepted_at).max()
+    }
+
     /// Whether some response is not answered yet.
     pub(in crate::xds) fn awaits_answer(&self) -> bool {
         !self.unanswered.is_empty()

@@ -15,6 +15,7 @@ pub(super) mod subscription;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use holding::{Holding, SyncState};
 use subscription::Subscription;
@@ -243,6 +244,16 @@ impl<V: Variant> Stream<V> {
     pub fn dirty(&self) -> impl Iterator<Item = Kind> + use<V> {
         let dirty = self.dirty;
         Kind::ALL.into_iter().filter(move |kind| dirty & bit(*kind) != 0)
+    }
+
+    /// When to flush, instead of at `due`, if new weights alone must wait for `pause` after the client's last ACK of
+    /// endpoints. `None` until that ACK arrives.
+    pub(super) fn pace_weights(&self, due: Instant, pause: Duration) -> Option<Instant> {
+        let acks = &self.kinds[Kind::Eds as usize].subscription().acks;
+        if self.dirty != bit(Kind::Eds) || !acks.has_only_new_weights() {
+            return Some(due);
+        }
+        (!acks.awaits_answer()).then(|| acks.accepted_at().map_or(due, |at| due.max(at + pause)))
     }
 
     /// Refreshes the dirty bit of `kind`. It must be called after every change to that kind's state.

@@ -1,6 +1,8 @@
 //! Wire-level tests of the behavior that real clients depend on. docs/xds.md lists each rule with its tests, and
 //! [`every_rule_has_its_tests`] checks that list.
 
+use std::time::Duration;
+
 use envoy_types::pb::envoy::config::cluster::v3::Cluster;
 use envoy_types::pb::envoy::config::core::v3::Node;
 use envoy_types::pb::envoy::config::endpoint::v3::ClusterLoadAssignment;
@@ -9,9 +11,10 @@ use envoy_types::pb::envoy::config::route::v3::RouteConfiguration;
 use envoy_types::pb::envoy::service::discovery::v3::DiscoveryRequest;
 use envoy_types::pb::google::rpc::Status as RpcStatus;
 use portolan_core::catalog::served::{Served, ServedService};
-use portolan_core::fixtures::{place, served};
+use portolan_core::fixtures::{place, planned, ready, served, service};
 use portolan_topology::policy::{Connection, EffectivePolicy};
 use prost::Message;
+use tokio::time::{Instant, sleep};
 
 use super::harness::{Ads, Plane, node};
 use super::{SHOP, addresses};
@@ -247,6 +250,66 @@ async fn control_planes_that_stand_in_for_each_other_serve_the_same_under_the_sa
     assert_eq!(reported[0], reported[1]);
 }
 
+/// A service with `address` at `weight` in zone `a`, and another endpoint in zone `b`.
+fn weighted(address: &str, weight: u32) -> Served {
+    let priority = vec![planned(&place("a"), weight), planned(&place("b"), 25)];
+    let endpoints = [(place("a"), vec![ready(address)]), (place("b"), vec![ready("10.0.1.1:80")])];
+    Served::Present(service(vec![priority], endpoints).into())
+}
+
+/// A client that has just received [`weighted`] endpoints, and has not ACKed them.
+async fn with_weights(agent: &str) -> (Plane, Ads) {
+    let plane = Plane::start();
+    plane.catalog.publish("checkout.shop", &weighted("10.0.0.1:80", 1));
+    let mut ads = plane.open().await;
+    ads.node = Some(Node { user_agent_name: agent.to_owned(), ..node("", "a") });
+    ads.subscribe(Kind::Eds, &[SHOP]).await;
+    ads.next().await.unwrap();
+    (plane, ads)
+}
+
+#[tokio::test(start_paused = true)]
+async fn grpc_js_gets_new_weights_a_second_after_its_ack() {
+    for (agent, expected, millis) in [("gRPC Node Pure JS", &[30][..], 2200), ("gRPC Go", &[10, 20, 30], 1200)] {
+        let (plane, mut ads) = with_weights(agent).await;
+        let start = Instant::now();
+        for weight in [10, 20, 30] {
+            plane.catalog.publish("checkout.shop", &weighted("10.0.0.1:80", weight));
+            sleep(Duration::from_millis(400)).await;
+        }
+        ads.subscribe(Kind::Eds, &[SHOP]).await;
+        for weight in expected {
+            let response = ads.take(Kind::Eds, &[SHOP]).await;
+            let assignment = ClusterLoadAssignment::decode(&*response.resources[0].value).unwrap();
+            let weights = Vec::from_iter(assignment.endpoints.iter().map(|it| it.load_balancing_weight.unwrap().value));
+            assert!(weights.contains(weight), "{agent}: {weights:?}");
+        }
+        assert_eq!(start.elapsed().as_millis(), millis, "{agent}");
+        ads.silent().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_other_change_waits_behind_new_weights() {
+    let Served::Present(same) = weighted("10.0.0.1:80", 10) else { panic!() };
+    let mut standby = (*same).clone();
+    standby.plan.priorities = ["b", "a"].map(|zone| vec![planned(&place(zone), 1)]).into();
+    for change in [Some(weighted("10.0.0.2:80", 10)), Some(Served::Present(standby.into())), Some(Served::Absent), None]
+    {
+        let (plane, mut ads) = with_weights("gRPC Node Pure JS").await;
+        ads.subscribe(Kind::Eds, &[SHOP]).await;
+        plane.catalog.publish("checkout.shop", &weighted("10.0.0.1:80", 10));
+        sleep(Duration::from_millis(200)).await;
+        let start = Instant::now();
+        match &change {
+            Some(served) => plane.catalog.publish("checkout.shop", served),
+            None => ads.subscribe(Kind::Cds, &[SHOP]).await,
+        }
+        ads.next().await.unwrap();
+        assert!(start.elapsed() < Duration::from_millis(100), "{change:?}");
+    }
+}
+
 /// The files that contain the rules' tests, followed by the document that lists the rules.
 const SOURCES: [&str; 10] = [
     include_str!("rules.rs"),
@@ -267,7 +330,7 @@ fn every_rule_has_its_tests() {
     let (_, rules) = docs.split_once("\n## Protocol rules\n").unwrap();
     let rules = rules.split("\n## ").next().unwrap_or_default();
     let rows: Vec<&str> = rules.lines().filter(|line| line.starts_with('|')).skip(2).collect();
-    assert_eq!(rows.len(), 17);
+    assert_eq!(rows.len(), 18);
     for (row, number) in rows.into_iter().zip(1..) {
         let cells: Vec<&str> = row.trim_matches('|').split('|').map(str::trim).collect();
         let [delivered, _, tests] = &cells[..] else { panic!("{row}") };
