@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use super::{FEW_CALLS, NOW, Play, WITHIN};
 use crate::suites::interop::bootstrap::{self, Names};
 use crate::suites::interop::outcome::seconds;
+use crate::suites::interop::player::Player;
 use crate::suites::interop::security::Security;
 use crate::suites::interop::subject::{Kind, Lack, TRUST_STORE_PASSWORD};
 
@@ -74,28 +75,37 @@ impl Play<'_> {
     }
 
     /// Tries each security mode in a second process, which starts after the control plane. Exactly the documented modes
-    /// must work. These processes run one at a time, because several JVMs that start together starve each other.
+    /// must work.
     pub(super) async fn try_every_security(&mut self) -> anyhow::Result<()> {
         let mut works = vec![Vec::new(); self.players.len()];
         let mut errors = vec![String::new(); self.players.len()];
         for security in Security::ALL {
-            for index in 0..self.players.len() {
-                let player = &self.players[index];
-                let (kind, is_expected) =
-                    (player.subject.kind, player.subject.supported_security().contains(&security));
+            let mut probes = Vec::new();
+            for player in &self.players {
                 let node = format!("{}-{}", player.subject.slug(), security.slug());
                 let connection = self.federation.connection(node.clone(), security)?;
-                let probe = player.probe(self.federation, connection).await?;
-                let began = Instant::now();
-                let settled =
-                    |of: usize| of != index || probe.works(kind) || (!is_expected && began.elapsed() >= WATCHED);
-                self.poll_players(2 * WITHIN, async |play| Ok((0..play.players.len()).map(settled).collect())).await?;
-                let seen = self.federation.clients().await?;
+                probes.push((node, player.probe(self.federation, connection).await?));
+            }
+            let expected =
+                |index: usize, players: &[Player]| players[index].subject.supported_security().contains(&security);
+            // Wait for the modes that are expected to work, and observe the others for at least `WATCHED`.
+            let kinds: Vec<_> = self.players.iter().map(|player| player.subject.kind).collect();
+            let began = Instant::now();
+            let settled = |play: &Self, index: usize| {
+                let given_up = !expected(index, &play.players) && began.elapsed() >= WATCHED;
+                given_up || probes[index].1.works(kinds[index])
+            };
+            self.poll_players(2 * WITHIN, async |play| {
+                Ok((0..kinds.len()).map(|index| settled(play, index)).collect())
+            })
+            .await?;
+            let seen = self.federation.clients().await?;
+            for (index, (node, probe)) in probes.into_iter().enumerate() {
                 let identity = seen.iter().filter(|seen| seen.node == node).find_map(|seen| seen.identity.clone());
                 // mTLS counts only if the control plane saw the client's certificate.
-                if probe.works(kind) && (security != Security::Mtls || identity.is_some()) {
+                if probe.works(kinds[index]) && (security != Security::Mtls || identity.is_some()) {
                     works[index].push(security);
-                } else if is_expected {
+                } else if expected(index, &self.players) {
                     errors[index] = format!("; {security}: {}", probe.errors());
                 }
                 probe.stop().await?;
