@@ -32,6 +32,8 @@ pub(super) struct Connection {
     pub names: Names,
     /// Whether an Envoy uses only standalone EDS, without ADS.
     pub endpoints_alone: bool,
+    /// Whether grpc-java makes its first call only once its channel is ready.
+    pub connects_first: bool,
 }
 
 /// How a client names a service.

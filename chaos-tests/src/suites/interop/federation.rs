@@ -289,7 +289,15 @@ impl Federation {
             Security::Plain => home.plaintext.context("no plain-text port")?,
             Security::Mtls | Security::Tls => home.xds,
         };
-        Ok(Connection { node, server, security, service: None, names: Names::Short, endpoints_alone: false })
+        Ok(Connection {
+            node,
+            server,
+            security,
+            service: None,
+            names: Names::Short,
+            endpoints_alone: false,
+            connects_first: false,
+        })
     }
 
     /// The clients' control plane.

@@ -226,7 +226,10 @@ impl Player {
             Kind::Caller(language) => {
                 let target = connection.target(&service);
                 let role = Role::Caller { target: &target, rate: RATE, timeout_seconds: TIMEOUT.as_secs_f64() };
-                let (program, arguments) = program::command(language, &role, &self.folder, Some(&trusted));
+                let (program, mut arguments) = program::command(language, &role, &self.folder, Some(&trusted));
+                if connection.connects_first {
+                    arguments.extend(["--connect-first", "true"].map(str::to_owned));
+                }
                 let text = match self.subject.is_armeria() {
                     true => bootstrap::for_client(federation, "armeria", &connection, &[]).await?,
                     false => bootstrap::grpc(federation, &connection).await?,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{FEW_CALLS, FOLLOWS_WITHIN, NOW, OWN_ZONE, Play, first_words};
+use crate::suites::interop::bootstrap::Connection;
 use crate::suites::interop::faulty::{self, Faulty};
 use crate::suites::interop::outcome::seconds;
 use crate::suites::interop::trials::{self, Effect, Trial};
@@ -31,12 +32,17 @@ impl Play<'_> {
         Ok(())
     }
 
-    /// grpc-java counts some calls of earlier failovers toward `maxRequests` until it restarts; see docs/clients.md.
+    /// A call that expires just as it gets a connection counts toward grpc-java's `maxRequests` until it restarts. That
+    /// happens at failovers and in a slow start, so the new process connects before it calls.
     async fn restart_grpc_java(&mut self) -> anyhow::Result<()> {
         self.except(
             |it| it.client != "grpc-java",
             async |play| {
-                play.restart_clients(None).await?;
+                for player in &mut play.players {
+                    player.stop().await?;
+                    let usual = play.federation.connection(player.subject.slug(), player.subject.best_security())?;
+                    player.start(play.federation, Connection { connects_first: true, ..usual }).await?;
+                }
                 let before = play.mark();
                 play.until_since(&before, super::WITHIN, |since| since.answers() >= 10 * FEW_CALLS).await.map(drop)
             },

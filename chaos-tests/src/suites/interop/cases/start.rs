@@ -6,16 +6,14 @@ use std::time::Duration;
 use anyhow::Context;
 use portolan_topology::names::ServiceId;
 use tokio::process::Command;
-use tokio::time::Instant;
 
 use super::{FEW_CALLS, NOW, Play, WITHIN};
 use crate::suites::interop::bootstrap::{self, Names};
 use crate::suites::interop::outcome::seconds;
-use crate::suites::interop::player::Player;
 use crate::suites::interop::security::Security;
 use crate::suites::interop::subject::{Kind, Lack, TRUST_STORE_PASSWORD};
 
-/// The minimum time for which a security mode that is not expected to work is observed.
+/// An unsupported security mode is observed for this much longer than the slowest supported one took to start.
 const WATCHED: Duration = Duration::from_secs(10);
 
 impl Play<'_> {
@@ -75,43 +73,26 @@ impl Play<'_> {
     }
 
     /// Tries each security mode in a second process, which starts after the control plane. Exactly the documented modes
-    /// must work.
+    /// must work. These processes run one at a time, because JVMs that start together starve each other.
     pub(super) async fn try_every_security(&mut self) -> anyhow::Result<()> {
-        let mut works = vec![Vec::new(); self.players.len()];
-        let mut errors = vec![String::new(); self.players.len()];
-        for security in Security::ALL {
-            let mut probes = Vec::new();
-            for player in &self.players {
-                let node = format!("{}-{}", player.subject.slug(), security.slug());
-                let connection = self.federation.connection(node.clone(), security)?;
-                probes.push((node, player.probe(self.federation, connection).await?));
-            }
-            let expected =
-                |index: usize, players: &[Player]| players[index].subject.supported_security().contains(&security);
-            // Wait for the modes that are expected to work, and observe the others for at least `WATCHED`.
-            let kinds: Vec<_> = self.players.iter().map(|player| player.subject.kind).collect();
-            let began = Instant::now();
-            let settled = |play: &Self, index: usize| {
-                let given_up = !expected(index, &play.players) && began.elapsed() >= WATCHED;
-                given_up || probes[index].1.works(kinds[index])
-            };
-            self.poll_players(2 * WITHIN, async |play| {
-                Ok((0..kinds.len()).map(|index| settled(play, index)).collect())
-            })
-            .await?;
-            let seen = self.federation.clients().await?;
-            for (index, (node, probe)) in probes.into_iter().enumerate() {
-                let identity = seen.iter().filter(|seen| seen.node == node).find_map(|seen| seen.identity.clone());
-                // mTLS counts only if the control plane saw the client's certificate.
-                if probe.works(kinds[index]) && (security != Security::Mtls || identity.is_some()) {
-                    works[index].push(security);
-                } else if expected(index, &self.players) {
-                    errors[index] = format!("; {security}: {}", probe.errors());
+        for index in 0..self.players.len() {
+            let documented = self.players[index].subject.supported_security();
+            let (mut works, mut errors, mut slowest) = (Vec::new(), String::new(), Duration::ZERO);
+            for &security in documented {
+                match self.try_security(index, security, 2 * WITHIN).await? {
+                    Ok(took) => {
+                        works.push(security);
+                        slowest = slowest.max(took);
+                    }
+                    Err(seen) => errors = format!("; {security}: {seen}"),
                 }
-                probe.stop().await?;
             }
-        }
-        for ((player, works), errors) in self.players.iter_mut().zip(works).zip(errors) {
+            for security in Security::ALL.into_iter().filter(|it| !documented.contains(it)) {
+                if self.try_security(index, security, slowest + WATCHED).await?.is_ok() {
+                    works.push(security);
+                }
+            }
+            let player = &mut self.players[index];
             let names = |list: &[Security]| match list {
                 [] => "nothing".to_owned(),
                 list => list.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "),
@@ -120,13 +101,31 @@ impl Play<'_> {
             let after = works.contains(&best);
             let verb = if after { "works" } else { "does not work" };
             player.found("works when started after its control plane", after, format!("{best} {verb}"));
-            let held = works == player.subject.supported_security();
-            let detail =
-                format!("works: {}; documented: {}{errors}", names(&works), names(player.subject.supported_security()));
-            player.found("security is as documented", held, detail);
+            let detail = format!("works: {}; documented: {}{errors}", names(&works), names(documented));
+            player.found("security is as documented", works == documented, detail);
         }
         self.print_new_checks();
         Ok(())
+    }
+
+    /// How long a new process of a player takes to work with `security`, or else the errors of its calls.
+    async fn try_security(
+        &mut self,
+        index: usize,
+        security: Security,
+        within: Duration,
+    ) -> anyhow::Result<Result<Duration, String>> {
+        let subject = self.players[index].subject;
+        let node = format!("{}-{}", subject.slug(), security.slug());
+        let connection = self.federation.connection(node.clone(), security)?;
+        let probe = self.players[index].probe(self.federation, connection).await?;
+        let works = |of: usize| of != index || probe.works(subject.kind);
+        let took = self.poll_players(within, async |play| Ok((0..play.players.len()).map(works).collect())).await?;
+        // mTLS counts only if the control plane saw the client's certificate.
+        let has_identity = self.federation.clients().await?.iter().any(|it| it.node == node && it.identity.is_some());
+        let result = took[index].filter(|_| security != Security::Mtls || has_identity).ok_or_else(|| probe.errors());
+        probe.stop().await?;
+        Ok(result)
     }
 
     /// A second process of each gRPC client that supports authorities resolves its service through `xdstp` names. They

@@ -8,6 +8,7 @@ import com.google.protobuf.StringValue;
 import io.grpc.CallOptions;
 import io.grpc.Channel;
 import io.grpc.ClientInterceptors;
+import io.grpc.ConnectivityState;
 import io.grpc.Grpc;
 import io.grpc.InsecureChannelCredentials;
 import io.grpc.ManagedChannel;
@@ -80,13 +81,16 @@ public final class Caller implements FutureCallback<StringValue> {
     return Grpc.newChannelBuilder(target, InsecureChannelCredentials.create()).build();
   }
 
-  public static void main(String[] args) {
+  public static void main(String[] args) throws InterruptedException {
     Map<String, String> options = Lines.options(args);
     double rate = Double.parseDouble(options.get("rate"));
     long timeoutMs = Math.round(Double.parseDouble(options.get("timeout")) * 1000);
     Lines.introduce("grpc-java");
 
     ManagedChannel channel = dial(options.get("target"));
+    while (Boolean.parseBoolean(options.get("connect-first")) && channel.getState(true) != ConnectivityState.READY) {
+      Thread.sleep(50);
+    }
     if (rate == 0) {
       Map<String, ManagedChannel> channels = new TreeMap<>(Map.of("", channel));
       new BufferedReader(new InputStreamReader(System.in)).lines().forEach(id -> {
