@@ -271,6 +271,11 @@ impl History {
         (ramp.from > to && !ramp.is_done(now)).then(|| ramp.share(to, now).min(ramp.from * bore / load))
     }
 
+    /// The most that it keeps for a recovering locality while it drains. `left` is what the complete drain leaves it.
+    pub(super) fn keeps_draining(&self, left: f64, now: Duration) -> Option<f64> {
+        Some(self.draining.as_ref()?.ramp.share(left, now).max(left))
+    }
+
     /// The share at the start of its ramp; `None` if it is not ramping.
     pub(super) fn ramping_from(&self, now: Duration) -> Option<f64> {
         match (self.recovery, &self.draining) {

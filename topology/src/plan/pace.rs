@@ -474,6 +474,21 @@ impl<'a> Pacer<'a> {
         (is_first && can_wait).then(|| spot.warm.max(spot.share()))
     }
 
+    /// The most that a drained locality keeps for others. A drain waits for no hold-down or ramp, but it does wait for a
+    /// stale cluster, which may be down.
+    fn drain_cap(&self, place: &PlannedLocality, history: Option<&History>) -> Option<f64> {
+        let left = match place.carries {
+            Carries::FractionOfLoad(fraction) => fraction,
+            Carries::RequestsPerSecond(rate) => {
+                let demand = self.view.demand.get(&self.target.client).copied().unwrap_or_default();
+                rate / demand.max(f64::MIN_POSITIVE)
+            }
+        };
+        let cap = history?.keeps_draining(left.min(1.0).max(place.share), self.now)?;
+        let waits = self.spots.values().any(|spot| spot.stale && spot.target_share() > spot.share() + SAME);
+        (!waits).then_some(cap)
+    }
+
     fn part(&self, spot: &Spot<'_>, after: (usize, &PlannedLocality), history: Option<&History>) -> Part {
         let (priority, place) = after;
         let served = self.counts_as_served(spot);
@@ -487,7 +502,7 @@ impl<'a> Pacer<'a> {
         let floor = history.and_then(|history| history.floor(place.share, self.now)).filter(|_| !spot.lost_all());
         Part {
             to: place.share,
-            keeps: spot.keeps().min(served).min(spot.cap()),
+            keeps: spot.keeps().min(served).min(spot.cap()).min(self.drain_cap(place, history).unwrap_or(1.0)),
             ceiling: recovery.into_iter().chain(stale).chain(self.warm_up(spot)).reduce(f64::min),
             floor: floor.map(|floor| floor.min(spot.cap())),
             steps_in: room.then(|| (priority, f64::from(place.weight.get()))),

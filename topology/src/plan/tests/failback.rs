@@ -1,7 +1,10 @@
 //! Tests of when a hold-down is overridden. It lasts 10 s, and each zone has ten endpoints.
 
+use std::time::Duration;
+
 use super::pacing::Run;
 use super::world::{EUROPE, EUROPE_B, NEXT, WEST, WEST_B, World, ZONE, locality};
+use crate::view::Liveness;
 
 const ALL: [&str; 6] = [ZONE, NEXT, WEST, WEST_B, EUROPE, EUROPE_B];
 
@@ -52,7 +55,7 @@ fn traffic_follows_each_stage_of_a_return() {
 #[test]
 fn a_client_that_arrives_during_a_return_is_not_held_either() {
     let mut world = europe_is_back(World::new()).world;
-    world.view.localities.get_mut(&locality(EUROPE)).unwrap().recovering = Some(std::time::Duration::from_secs(4));
+    world.view.localities.get_mut(&locality(EUROPE)).unwrap().recovering = Some(Duration::from_secs(4));
     let mut run = Run::new(world);
     set(&mut run, &ALL, 10, 0.0);
     run.check(&[(ZONE, 1.0)]);
@@ -128,4 +131,52 @@ fn the_load_of_other_displaced_regions_counts_toward_saturation() {
     run.wait(60.0);
     set(&mut run, &ALL, 10, 3.1);
     assert!(run.share(EUROPE) < 0.7, "{}", run.share(EUROPE));
+}
+
+#[test]
+fn a_drain_keeps_its_ramp_while_the_next_zone_is_held_down() {
+    for (percent, in_requests, left) in [(100, false, 0.0), (50, false, 0.7), (100, true, 0.0), (50, true, 0.5)] {
+        let mut world = World::new();
+        if in_requests {
+            world.configured(100.0).demand(ZONE, 800.0);
+        }
+        let mut run = Run::new(world);
+        set(&mut run, &[NEXT], 0, 1.0);
+        run.world.view.localities.get_mut(&locality(NEXT)).unwrap().recovering = Some(Duration::ZERO);
+        set(&mut run, &[NEXT], 10, 0.0);
+        run.world.drain("zone=us-east-1a", percent).policy.drains[0].over = Duration::from_secs(4);
+        run.pace();
+        for share in [f64::midpoint(1.0, left), left, left] {
+            run.wait(2.0);
+            run.check(&[(ZONE, share), (NEXT, 1.0 - share)]);
+        }
+    }
+}
+
+#[test]
+fn a_drain_does_not_wait_for_the_restoration_of_the_previous_zone() {
+    let mut world = World::new();
+    world.drain("zone=us-east-1a", 100);
+    let mut run = Run::new(world);
+    run.world.policy.drains.clear();
+    run.pace();
+    run.wait(12.0);
+    run.check(&[(ZONE, 0.083), (NEXT, 0.917)]);
+    run.world.drain("zone=us-east-1b", 100).policy.drains[0].over = Duration::ZERO;
+    for _ in 0..130 {
+        run.wait(1.0);
+        run.check(&[(ZONE, 1.0), (NEXT, 0.0)]);
+    }
+}
+
+#[test]
+fn a_drain_sends_nothing_to_a_stale_cluster() {
+    let mut run = Run::new(World::new());
+    for place in [WEST, WEST_B, EUROPE, EUROPE_B] {
+        run.world.liveness(locality(place).cluster.as_str(), Liveness::Stale);
+    }
+    run.world.drain("region=us-east", 100);
+    run.pace();
+    run.wait(70.0);
+    run.check(&[(WEST, 0.0), (EUROPE, 0.0)]);
 }
