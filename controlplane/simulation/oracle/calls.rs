@@ -42,8 +42,8 @@ pub struct Caller<'a> {
     pub client: &'a Client,
     pub backends: &'a [Backend],
     pub rules: Rules<'a>,
-    /// Whether the voters have lost all policy, while another cluster still reports some.
-    pub lacks_policy: bool,
+    /// The policy that another cluster still reports, if the voters have lost all of theirs.
+    pub lost: Option<Rules<'a>>,
 }
 
 impl Caller<'_> {
@@ -108,6 +108,12 @@ impl Caller<'_> {
         }
     }
 
+    /// Lost restrictions still hold; see [`Self::check_relapse`].
+    fn is_allowed(&self, to: Locality) -> bool {
+        let is_routed = self.world.route_of(&self.client.call).is_some();
+        self.lost.iter().chain([&self.rules]).all(|it| if is_routed { it.allows_backend(to) } else { it.allows(to) })
+    }
+
     /// Whether all pods in `to` work, and the client may call them and reaches them.
     fn is_usable(&self, to: Locality) -> bool {
         let (own, call) = (self.client.locality, &self.client.call);
@@ -115,10 +121,9 @@ impl Caller<'_> {
         let is_admitted = self.world.share_network(own.cluster, to.cluster)
             || !self.world.clusters[to.cluster].hand_written
             || (self.is_routed_by_hand() && route.is_none_or(|it| !it.primary));
-        let is_allowed = if route.is_some() { self.rules.allows_backend(to) } else { self.rules.allows(to) };
         // A service that is not exported stays in its cluster, and is not offered to others.
         let is_offered = to.cluster == own.cluster || (self.is_exported(to.cluster) && self.is_exported(own.cluster));
-        is_allowed
+        self.is_allowed(to)
             && is_offered
             && is_admitted
             && self.has_port(to.cluster)
@@ -169,7 +174,7 @@ impl Caller<'_> {
         let own = self.client.call.cluster;
         if !self.knows_call() || !self.knows(to.cluster) {
             return Some(Excuse::NoKnowledge);
-        } else if self.lacks_policy && to.cluster != own {
+        } else if self.lost.is_some() && to.cluster != own && self.is_allowed(self.client.locality) {
             return Some(Excuse::LostWrites);
         }
         // The safeguards are those of path health, which alone can leave pods that are ready.
@@ -201,7 +206,7 @@ impl Caller<'_> {
             Vec::from_iter((0..world.clusters.len()).map(|to| {
                 (world.are_connected(call.cluster, to), self.is_exported(to), world.carries(call.cluster, to))
             }));
-        let route = (world.route_of(call), self.has_canary(), self.knows_call(), self.lacks_policy);
+        let route = (world.route_of(call), self.has_canary(), self.knows_call(), self.lost.is_some());
         let topology = (&world.files[call.cluster], &world.layout.networks, world.limits.get(&call.service));
         let client = (self.client.rate.get() > 0, self.client.state.replica.get());
         format!("{:?}", (pods, localities, envoys, paths, route, topology, client, self.rules.levels))
@@ -221,7 +226,7 @@ impl Caller<'_> {
                 && self.knows(to.cluster)
                 && !self.rules.is_drained(own, to)
         };
-        let is_plain = call.name != Name::Pod && self.world.route_of(call).is_none() && !self.lacks_policy;
+        let is_plain = call.name != Name::Pod && self.world.route_of(call).is_none() && self.lost.is_none();
         let pods = self.world.listed(&call.service).filter(|(_, pod)| pod.state == PodState::Healthy);
         pods.filter(|(_, pod)| is_plain && is_standby(pod.locality)).map(|(address, _)| *address).collect()
     }
@@ -230,7 +235,9 @@ impl Caller<'_> {
     fn check_pod_name(&self, deadline: u64, report: &mut Report) {
         let call = &self.client.call;
         let named = self.world.listed(&call.service).find(|(_, pod)| pod.locality.cluster == call.cluster);
-        let works = named.is_some_and(|(_, pod)| pod.state == PodState::Healthy && self.rules.allows(pod.locality));
+        let works = named.is_some_and(|(_, pod)| {
+            pod.state == PodState::Healthy && self.lost.iter().chain([&self.rules]).all(|it| it.allows(pod.locality))
+        });
         let works = works && self.has_port(call.cluster) && !self.world.limits.contains_key(&call.service);
         let strays =
             self.destinations().flat_map(|group| &group.healthy).any(|it| named.is_none_or(|pod| it.ip() != *pod.0));
@@ -410,10 +417,8 @@ impl Caller<'_> {
         let belongs = call.name != Name::Pod
             && has_pods(&call.service)
             && self.has_port(own.cluster)
-            && route.is_none_or(|it| {
-                self.rules.allows_backend(own) && (it.canary_percent == 0 || has_pods(&canary_of(&call.service)))
-            })
-            && self.rules.allows(own)
+            && route.is_none_or(|it| it.canary_percent == 0 || has_pods(&canary_of(&call.service)))
+            && self.is_allowed(own)
             && !self.rules.is_drained(own.cluster, own)
             && self.has_room(own)
             && prefers_zone;

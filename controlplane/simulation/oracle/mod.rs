@@ -98,9 +98,10 @@ impl Oracle {
             match serving.filter(|_| client.behaves()) {
                 Some(shown) => {
                     let rules = Rules::new(&world, &client.call, shown);
-                    let lacks_policy =
-                        self.ledger.is_none() && shown.revision() == 0 && replicas.values().any(|it| it.revision() > 0);
-                    let caller = Caller { system, world: &world, client, backends: &backends, rules, lacks_policy };
+                    let newest = replicas.values().max_by_key(|it| it.revision());
+                    let lost = newest.filter(|it| self.ledger.is_none() && shown.revision() == 0 && it.revision() > 0);
+                    let lost = lost.map(|it| Rules::new(&world, &client.call, it));
+                    let caller = Caller { system, world: &world, client, backends: &backends, rules, lost };
                     self.check_restrictions(&caller, shown, &replicas);
                     self.check_calls(&caller, has_faults);
                 }

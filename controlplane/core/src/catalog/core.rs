@@ -53,7 +53,7 @@ pub(super) struct Core {
     settled: bool,
     /// Whether answers are withheld; see [`Core::follow_policy`].
     awaits_policy: bool,
-    /// Whether the plans keep all calls in their cluster; see [`Planner::is_confined`].
+    /// Whether the plans were made without policy; see [`Planner::is_confined`].
     confined: bool,
     /// The policy revision at the start.
     stored_revision: u64,

@@ -28,6 +28,7 @@ use super::core::{Core, Explanation, Hold, Listed, MovingPlans, PlanKey, Subscri
 use super::distinct::Duplicate;
 use super::drain_history::DrainHistory;
 use super::findings::{Controls, Findings};
+use super::lost_policy::Residencies;
 use super::memory::{Last, logged};
 use super::model::Inputs;
 use super::model::{Answers, Served, Subscriber};
@@ -216,9 +217,9 @@ impl LiveCatalog {
         self.asked.notify_one();
     }
 
-    /// Sets whether a cluster of another Raft group has restrictions.
-    pub(crate) fn set_other_group_restricts(&self, restricts: bool) {
-        self.step(|core, now| core.set_other_group_restricts(restricts, now));
+    /// Sets the restrictions of another Raft group, if one has any.
+    pub(crate) fn set_other_group(&self, restrictions: Option<Residencies>) {
+        self.step(|core, now| core.set_other_group(restrictions, now));
         self.asked.notify_one();
     }
 

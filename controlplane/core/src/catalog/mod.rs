@@ -24,6 +24,7 @@ pub mod findings;
 mod gateways;
 mod inputs;
 mod live;
+pub(crate) mod lost_policy;
 #[doc(hidden)]
 pub mod memory;
 #[doc(hidden)]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use portolan_topology::feedback::{Feedback, Limit, Mode, Modes};
 use portolan_topology::names::{ClusterName, Locality, RegionName, ServiceId, ServicePort};
 use portolan_topology::plan::{Load, Plan, Solution, full_target};
-use portolan_topology::policy::model::{Effective, PolicySet, StayWithin};
+use portolan_topology::policy::model::{Effective, PolicySet};
 use portolan_topology::policy::{Warmup, WeightedCluster};
 use portolan_topology::topology::Topology;
 
@@ -20,6 +20,7 @@ use super::distinct::{Duplicate, has_duplicates, keep_nearest};
 use super::drain_history::DrainHistory;
 use super::findings::{AllFindings, Controls};
 use super::inputs::Inputs;
+use super::lost_policy::Residencies;
 use super::policies::Index;
 use super::ports::Reference;
 use super::resolve::{has_no_policy, port_name, revision};
@@ -104,8 +105,8 @@ pub struct Planner {
     /// The services that a client calls under an [unmatched](super::call::Call::is_unmatched) name. Only a snapshot has them.
     pub(super) unmatched: BTreeSet<ServiceId>,
     pub(super) drain_history: Arc<DrainHistory>,
-    /// Whether a cluster of another Raft group has restrictions.
-    pub(super) other_group_restricts: bool,
+    /// Set if a cluster of another Raft group has restrictions.
+    pub(super) other_group: Option<Arc<Residencies>>,
     /// The index of the policy in `inputs`.
     index: Arc<Index>,
 }
@@ -123,14 +124,14 @@ impl Planner {
             routes,
             unmatched,
             drain_history,
-            other_group_restricts: false,
+            other_group: None,
             index,
         }
     }
 
-    /// Whether all calls stay in their cluster, because any service may have a restriction that this replica lacks.
+    /// Whether calls are [confined](Residencies::confine), because any service may have a restriction that this replica lacks.
     pub(super) fn is_confined(&self) -> bool {
-        has_no_policy(&self.inputs) || (self.other_group_restricts && revision(&self.inputs) == 0)
+        has_no_policy(&self.inputs) || (self.other_group.is_some() && revision(&self.inputs) == 0)
     }
 
     /// Replaces the policy objects, and returns an index of those that changed.
@@ -170,6 +171,10 @@ impl Planner {
         relevant.map(|set| set.effective(service, port, timestamp(self.wall_at(now)))).unwrap_or_default()
     }
 
+    fn named<'a>(&'a self, ServicePort { service, port }: &'a ServicePort) -> (&'a ServiceId, Option<&'a str>) {
+        (service, Reference::find(&self.inputs, service, *port).and_then(|it| it.port.name.as_deref()))
+    }
+
     fn inherited(
         &self,
         backend: (&ServiceId, Option<&str>),
@@ -177,8 +182,7 @@ impl Planner {
         region: &RegionName,
         now: Duration,
     ) -> Effective {
-        let ServicePort { service, port } = dialed;
-        let port = Reference::find(&self.inputs, service, *port).and_then(|it| it.port.name.as_deref());
+        let (service, port) = self.named(dialed);
         let relevant = self.relevant(&[backend.0, service], Some(region));
         relevant.map(|set| set.inherited(backend, (service, port), timestamp(self.wall_at(now)))).unwrap_or_default()
     }
@@ -190,11 +194,12 @@ impl Planner {
         let mut policy = match dialed {
             None => self.policy(&key.service, port, Some(&key.client.region), now),
             Some(dialed) => self.inherited((&key.service, port), dialed, &key.client.region, now),
-        }
-        .within(topology);
+        };
         if self.is_confined() {
-            policy.stay_within = Some(StayWithin::Cluster);
+            let ports = Vec::from_iter([(&key.service, port)].into_iter().chain(dialed.map(|it| self.named(it))));
+            self.other_group.clone().unwrap_or_default().confine(&mut policy, &ports, &key.client.region);
         }
+        let mut policy = policy.within(topology);
         let services = || [&key.service].into_iter().chain(dialed.map(|dialed| &dialed.service));
         // The local Service's warm-up annotation applies unless a policy sets `warmup`.
         let annotated = || self.inputs.local.services.get(&key.service)?.warmup;
@@ -275,8 +280,10 @@ impl Planner {
         let demand = assembled.view.demand.get(&key.client).copied();
         let outside = assembled.view.localities.keys().filter(|it| !policy.stays_within(&key.client, it));
         let outside = Vec::from_iter(BTreeSet::from_iter(outside.map(|it| it.cluster.as_str()))).join(", ");
-        let confined =
-            self.is_confined().then(|| "calls stay in their cluster until this replica has policy".to_owned());
+        let confined = self.is_confined().then(|| match policy.locality.allowed_regions {
+            Some(_) => "the restrictions that another cluster reports apply until this replica has policy".to_owned(),
+            None => "calls stay in their cluster until this replica has policy".to_owned(),
+        });
         let stay_within = confined
             .or_else(|| policy.describe_stay(&key.client))
             .map(|kept| if outside.is_empty() { kept } else { format!("{kept}; left out: {outside}") });

@@ -110,6 +110,7 @@ async fn publish(federation: Arc<Federation>, own: watch::Sender<Option<Fingerpr
         let GroupPolicy { group, machine, .. } = policy.borrow_and_update().clone();
         let revision = machine.policy().revision;
         let restricted = group.as_ref().and_then(|group| Restrictions::of(group, &machine));
+        let residencies = restrictions::residencies(&machine);
         let hashes = [(GUARDS, hash_guards(&machine)), (TOPIC, hasher.hash(machine).await)];
         let fingerprint =
             group.map(|group| hashes.map(|(key, hash)| (key, Fingerprint { group: group.clone(), revision, hash })));
@@ -119,6 +120,7 @@ async fn publish(federation: Arc<Federation>, own: watch::Sender<Option<Fingerpr
         entries.extend(restricted.map(|it| (RESTRICTED.to_owned(), json!(it).to_string().into())));
         own.send_replace(fingerprint);
         federation.exchange().share(TOPIC, entries.clone());
+        entries.extend(residencies);
         federation.exchange().gossip(TOPIC, entries);
         changed(&mut policy).await;
     }

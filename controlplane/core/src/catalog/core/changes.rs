@@ -14,6 +14,7 @@ use crate::catalog::backlog::Priority;
 use crate::catalog::drain_history::DrainHistory;
 use crate::catalog::findings::{Controls, Findings};
 use crate::catalog::inputs::{Inputs, RemoteChange};
+use crate::catalog::lost_policy::Residencies;
 use crate::catalog::planner::Planner;
 use crate::catalog::resolve::lacks_policy;
 use crate::catalog::schedule;
@@ -65,8 +66,11 @@ impl Core {
         self.planner.drain_history = Arc::new(history);
     }
 
-    pub(in crate::catalog) fn set_other_group_restricts(&mut self, restricts: bool, now: Duration) {
-        self.planner.other_group_restricts = restricts;
+    pub(in crate::catalog) fn set_other_group(&mut self, restrictions: Option<Residencies>, now: Duration) {
+        self.planner.other_group = restrictions.map(Arc::new);
+        if self.confined {
+            self.queue_all(|_| true, now);
+        }
         self.follow_policy(now);
     }
 

@@ -9,11 +9,16 @@ use portolan_topology::names::ClusterName;
 use portolan_topology::policy::Owner;
 use portolan_topology::policy::model::PolicyObject;
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 
-use super::{Agreement, RESTRICTED, TOPIC};
+use super::{Agreement, Fingerprint, RESTRICTED, TOPIC};
 use crate::catalog::LiveCatalog;
+use crate::catalog::lost_policy::Residencies;
 use crate::policy::Refusal;
 use crate::tasks::changed;
+
+/// The start of the keys of [`Residencies`].
+const RESIDENCY: &str = "residency/";
 
 /// That some objects of a Raft group restrict where calls may go.
 #[derive(Serialize, Deserialize)]
@@ -34,26 +39,45 @@ impl Restrictions {
         Some(Self { group: group.to_owned(), owner: owners.all(|it| it == first).then(|| first.clone()) })
     }
 
-    /// Those of other groups, by cluster.
-    fn of_other_groups(federation: &Federation) -> Vec<(ClusterName, Self)> {
+    /// Those of other groups, each with its cluster and that cluster's records.
+    fn of_other_groups(federation: &Federation) -> Vec<(ClusterName, Self, Arc<Entries>)> {
         let group = federation.policy().group_policy().borrow().group.clone();
         let records = federation.exchange().records().borrow().clone();
         let read = |(name, entries): (&ClusterName, &Arc<Entries>)| {
             let theirs: Self = serde_json::from_slice(entries.get(RESTRICTED)?).ok()?;
-            (group.as_ref() != Some(&theirs.group)).then(|| (name.clone(), theirs))
+            (group.as_ref() != Some(&theirs.group)).then(|| (name.clone(), theirs, entries.clone()))
         };
         records.topic(TOPIC).filter_map(read).collect()
     }
 }
 
-/// Tells `catalog` whether another group has restrictions.
+/// One record for each target, so that none is too large to gossip.
+pub(super) fn residencies(machine: &Machine) -> Entries {
+    let targets = Residencies::of(machine.policy()).0.into_iter();
+    targets.map(|(target, it)| (format!("{RESIDENCY}{target}"), json!(it).to_string().into())).collect()
+}
+
+fn read_residencies(entries: &Entries) -> Residencies {
+    let targets = entries.iter().filter_map(|(key, payload)| {
+        Some((key.strip_prefix(RESIDENCY)?.to_owned(), serde_json::from_slice(payload).ok()?))
+    });
+    Residencies(targets.collect())
+}
+
+fn revision(entries: &Entries) -> Option<u64> {
+    Some(serde_json::from_slice::<Fingerprint>(entries.get(TOPIC)?).ok()?.revision)
+}
+
+/// Tells `catalog` of the newest restrictions of another group.
 pub(super) async fn follow(federation: Arc<Federation>, catalog: Arc<LiveCatalog>) {
     let (mut policy, mut records) = (federation.policy().group_policy(), federation.exchange().records());
-    let mut last = false;
+    let mut last = None;
     loop {
-        let exist = !Restrictions::of_other_groups(&federation).is_empty();
-        if std::mem::replace(&mut last, exist) != exist {
-            catalog.set_other_group_restricts(exist);
+        let others = Restrictions::of_other_groups(&federation).into_iter();
+        let newest = others.map(|(.., entries)| entries).max_by_key(|entries| revision(entries));
+        if last != newest {
+            catalog.set_other_group(newest.as_deref().map(read_residencies));
+            last = newest;
         }
         tokio::select! {
             () = changed(&mut policy) => {}
@@ -71,8 +95,8 @@ impl Agreement {
             return Ok(());
         }
         let others = Restrictions::of_other_groups(&self.federation).into_iter();
-        let lost = others.filter(|(_, it)| *writer == Owner::Admin || it.owner.as_ref() != Some(writer));
-        let clusters = Vec::from_iter(lost.map(|(name, _)| name.to_string()));
+        let lost = others.filter(|(_, it, _)| *writer == Owner::Admin || it.owner.as_ref() != Some(writer));
+        let clusters = Vec::from_iter(lost.map(|(name, ..)| name.to_string()));
         let Some(first) = clusters.first() else { return Ok(()) };
         let error = format!(
             "the voters have lost their policy, and a write would lift the restrictions that {first} still has. Nothing was \

@@ -1,4 +1,4 @@
-# Restrictions: a wiped voter keeps calls in their cluster, although the lost policy allowed only another region.
+# Restrictions: the lost policy allowed only another region. Calls keep going there, and fail when its pods do.
 seed: 320655
 clusters:
   - {"region":0,"replicas":1,"voter":true,"network":0}
@@ -11,3 +11,5 @@ steps:
   - {"wait":0,"event":{"Policy":{"at":0,"target":{"Namespace":"shop"},"policy":{"quick_failback":true,"allowed_regions":[1]}}}}
   - {"wait":5,"event":{"Restart":{"cluster":0,"replica":0,"how":"Wiped","seconds":1}}}
   - {"wait":30,"event":"Settle"}
+  - {"wait":0,"event":{"Pods":{"service":null,"scope":{"Region":1},"state":"Unready"}}}
+  - {"wait":25,"event":"Settle"}
