@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::Index;
 use std::slice;
 
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
 /// A map of up to this many entries is searched from the start.
 const SCANNED: usize = 32;
 
@@ -184,6 +186,19 @@ impl<K, V> IntoIterator for FlatMap<K, V> {
 
     fn into_iter(self) -> Self::IntoIter {
         self.0.into_vec().into_iter()
+    }
+}
+
+/// As a list of pairs, because JSON keys must be strings.
+impl<K: Serialize, V: Serialize> Serialize for FlatMap<K, V> {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_seq(self)
+    }
+}
+
+impl<'de, K: Deserialize<'de> + Ord, V: Deserialize<'de>> Deserialize<'de> for FlatMap<K, V> {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        Ok(Vec::deserialize(from)?.into_iter().collect())
     }
 }
 

@@ -7,16 +7,12 @@ use serde::{Deserialize, Serialize};
 use super::STEP;
 use super::counts::Counts;
 use super::model::{ClientKind, Sample};
-use super::parameters::{P, REPORTED};
-use super::stored::object;
+use super::parameters::*;
 use crate::flat_map::FlatMap;
 
 /// The callers that have reported lately.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
-pub(super) struct Callers {
-    #[serde(with = "object")]
-    by_id: FlatMap<u64, Box<Caller>>,
-}
+pub(super) struct Callers(FlatMap<u64, Box<Caller>>);
 
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 struct Caller {
@@ -37,9 +33,9 @@ struct Caller {
 impl Callers {
     /// Takes a report, and returns its calls. While the path is `troubled`, the caller's minimum can only fall.
     pub(super) fn observe(&mut self, sample: &Sample, troubled: bool, in_run: bool, now: Duration) -> Counts {
-        let caller = self.by_id.get_or_insert_with(&sample.caller, Box::default);
+        let caller = self.0.get_or_insert_with(&sample.caller, Box::default);
         let (open, seconds) = (sample.in_progress as f64, sample.interval.as_secs_f64());
-        if troubled || now >= caller.period.1 + 2 * P.persistence {
+        if troubled || now >= caller.period.1 + 2 * PERSISTENCE {
             let earlier = if troubled { caller.minimum } else { caller.period.0 };
             (caller.minimum, caller.period) = (earlier, (if troubled { earlier } else { open }, now));
         }
@@ -52,7 +48,7 @@ impl Callers {
             held: caller.minimum * seconds,
         };
         if in_run {
-            caller.run = caller.run.scaled(1.0 - sample.interval.div_duration_f64(P.window / 3).min(1.0)) + caller.last;
+            caller.run = caller.run.scaled(1.0 - sample.interval.div_duration_f64(WINDOW / 3).min(1.0)) + caller.last;
         }
         (caller.seen, caller.interval, caller.in_progress) = (now, sample.interval, open);
         (caller.kind, caller.never_ejects) = (sample.kind, sample.never_ejects);
@@ -60,17 +56,17 @@ impl Callers {
     }
 
     pub(super) fn expire(&mut self, now: Duration) {
-        self.by_id.retain(|_, caller| now < caller.seen + 2 * P.persistence);
+        self.0.retain(|_, caller| now < caller.seen + 2 * PERSISTENCE);
     }
 
     /// The callers whose next report is not overdue. A client leaves out a path that it has not called.
     fn active(&self, now: Duration) -> impl Iterator<Item = &Caller> {
-        self.by_id.values().map(Box::as_ref).filter(move |it| now < it.seen + REPORTED.max(it.interval) + STEP)
+        self.0.values().map(Box::as_ref).filter(move |it| now < it.seen + REPORTED.max(it.interval) + STEP)
     }
 
     /// Whether all of them eject a bad endpoint by default.
     pub(super) fn all_eject(&self) -> bool {
-        self.by_id.values().all(|caller| !caller.never_ejects)
+        self.0.values().all(|caller| !caller.never_ejects)
     }
 
     /// The calls in progress above the callers' minimums.
@@ -80,11 +76,11 @@ impl Callers {
 
     /// Takes the calls that are now in progress for streams.
     pub(super) fn hold_open_calls(&mut self) {
-        self.by_id.values_mut().for_each(|it| (it.minimum, it.period.0) = (it.in_progress, it.in_progress));
+        self.0.values_mut().for_each(|it| (it.minimum, it.period.0) = (it.in_progress, it.in_progress));
     }
 
     pub(super) fn restart(&mut self) {
-        self.by_id.values_mut().for_each(|caller| caller.run = Counts::default());
+        self.0.values_mut().for_each(|caller| caller.run = Counts::default());
     }
 
     /// Whether every active caller has reported on the present shares.
@@ -94,12 +90,12 @@ impl Callers {
 
     /// Each caller's calls at the present shares.
     pub(super) fn runs(&self) -> impl Iterator<Item = (u64, Counts)> {
-        self.by_id.iter().map(|(id, caller)| (*id, caller.run))
+        self.0.iter().map(|(id, caller)| (*id, caller.run))
     }
 
     /// The same for the callers that count every failure. Envoy reports many as successes.
     pub(super) fn strict_runs(&self) -> impl Iterator<Item = Counts> {
-        self.by_id.values().filter(|caller| caller.kind != ClientKind::Envoy).map(|caller| caller.run)
+        self.0.values().filter(|caller| caller.kind != ClientKind::Envoy).map(|caller| caller.run)
     }
 
     /// Calls per second, by the last report of each caller. Unlike the reports of one second, they have the usual mix of callers.

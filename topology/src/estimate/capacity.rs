@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
 use super::STEP;
 use super::counts::Counts;
 use super::endpoints::Generation;
 use super::model::{Destination, Sample};
-use super::parameters::P;
-use super::stored::{Stored, is_default};
+use super::parameters::*;
 use crate::feedback::{CapacitySource, Estimate};
 
 /// A load is proven once it has been carried for this long without trouble. Displaced calls need a whole window.
@@ -46,10 +46,8 @@ pub(super) struct Capacity {
     #[serde(rename = "collapsed")]
     provisional: bool,
     /// While it is stored: the age of a reported estimate, which a restart must not renew.
-    #[serde(skip_serializing_if = "is_default")]
     age: Duration,
-    #[serde(skip_serializing_if = "is_default")]
-    measured: Measured,
+    pub(super) measured: Measured,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -61,12 +59,11 @@ struct Learned {
 
 /// What does not survive a restart. A time beside a rate says since when that holds.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
-struct Measured {
+pub(super) struct Measured {
     at: Duration,
     /// The endpoints' weight, and when that last fell.
     weight: (f64, Duration),
-    load: f64,
-    displaced: f64,
+    pub(super) load: f64,
     /// The least load in each part of the time that a proof takes, newest first, and when the newest began.
     carried: ([f32; 5], Duration),
     proven: (f64, Duration),
@@ -83,24 +80,17 @@ struct Measured {
 /// What this cluster's sources send to one destination.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Inflow {
-    /// Calls per second: by their shares, the part of those that limits have moved there, and as reported.
+    /// Calls per second: by their shares, and as reported.
     pub(super) planned: f64,
-    pub(super) displaced: f64,
     pub(super) calls: Counts,
+    /// Whether limits have moved some of them there.
+    pub(super) is_displaced: bool,
     /// The service's usual error ratio: answers such as NOT_FOUND are served calls too.
     pub(super) usual_errors: f64,
     /// Whether some path to it is not healthy.
     pub(super) troubled: bool,
     /// Whether an overload has just ended at a lower share.
     pub(super) relieved: bool,
-}
-
-impl Stored for Capacity {
-    fn stored(&self) -> Self {
-        let reported = self.estimate.filter(|it| it.source == CapacitySource::Reported);
-        let age = reported.map(|_| self.measured.at.saturating_sub(self.measured.reported.2).max(self.age));
-        Self { measured: Measured::default(), age: age.unwrap_or_default(), ..self.clone() }
-    }
 }
 
 impl Capacity {
@@ -145,7 +135,11 @@ impl Capacity {
                 *level >= LEAST_UTILIZATION && *rate * destination.weight * SMOOTHING.as_secs_f64() >= LEAST_CALLS;
             reported = is_believed.then(|| Estimate::new(*rate / *level, CapacitySource::Reported)).or(reported);
         }
-        self.publish(learned.into_iter().chain(reported).min_by(|a, b| a.per_endpoint.total_cmp(&b.per_endpoint)));
+        let new = learned.into_iter().chain(reported).min_by(|a, b| a.per_endpoint.total_cmp(&b.per_endpoint));
+        let is_close = self.estimate.zip(new).is_some_and(|(old, new)| {
+            old.source == new.source && (new.per_endpoint - old.per_endpoint).abs() <= DEAD_BAND * old.per_endpoint
+        });
+        self.estimate = if is_close { self.estimate } else { new };
     }
 
     fn learn(&mut self, destination: &Destination, now: Duration) {
@@ -154,26 +148,12 @@ impl Capacity {
         let best = (best - (best / destination.weight / 2.0).sqrt()).max(best / 2.0);
         let per_endpoint = best.max(self.learned.as_ref().map_or(0.0, |it| it.per_endpoint * LARGEST_FALL));
         // Several sources may be relieved of the same overload, which confirms nothing.
-        self.provisional = self.learned.as_ref().is_none_or(|it| self.provisional && now < it.at + P.window);
+        self.provisional = self.learned.as_ref().is_none_or(|it| self.provisional && now < it.at + WINDOW);
         self.learned = Some(Learned { per_endpoint, at: now, generation: Generation::of(&destination.endpoints) });
-        self.measured.proven.0 = self.proven().min(per_endpoint);
-    }
-
-    fn publish(&mut self, estimate: Option<Estimate>) {
-        let same = self.estimate.zip(estimate).is_some_and(|(old, new)| {
-            old.source == new.source && (new.per_endpoint - old.per_endpoint).abs() <= DEAD_BAND * old.per_endpoint
-        });
-        if !same {
-            self.estimate = estimate;
+        // The end of an outage can pass for one overload, so only a second lowers the load that was carried before.
+        if !self.provisional {
+            self.measured.proven.0 = self.proven().min(per_endpoint);
         }
-    }
-
-    pub(super) fn load(&self) -> f64 {
-        self.measured.load
-    }
-
-    pub(super) fn displaced(&self) -> f64 {
-        self.measured.displaced
     }
 
     pub(super) fn served(&self) -> f64 {
@@ -191,14 +171,18 @@ impl Capacity {
 
     /// Whether its load is more than it has carried, or near what overloaded it.
     pub(super) fn is_unproven(&self) -> bool {
-        let chance = (self.load() / self.measured.weight.0).sqrt();
-        self.load() - chance >= UNPROVEN * self.proven()
-            || self.learned.as_ref().is_some_and(|learned| UNPROVEN * self.load() >= learned.per_endpoint)
+        self.least_load() >= UNPROVEN * self.proven()
+            || self.learned.as_ref().is_some_and(|learned| UNPROVEN * self.measured.load >= learned.per_endpoint)
     }
 
-    /// Whether its load is above its best recent success rate, beyond chance.
+    /// Whether its load is above its best recent success rate.
     pub(super) fn exceeds_best(&self) -> bool {
-        self.load() - (self.load() / self.measured.weight.0).sqrt() > self.measured.best.0
+        self.least_load() > self.measured.best.0
+    }
+
+    /// Its load without what chance may have added.
+    fn least_load(&self) -> f64 {
+        self.measured.load - (self.measured.load / self.measured.weight.0).sqrt()
     }
 
     pub(super) fn forget(&mut self) {
@@ -208,6 +192,15 @@ impl Capacity {
     /// Whether it was stepped or resumed lately.
     pub(super) fn is_recent(&self, now: Duration) -> bool {
         now <= self.measured.at + REPORT_EXPIRY
+    }
+
+    /// What survives a restart.
+    pub(super) fn stored(&self) -> Value {
+        let mut stored = json!({"estimate": self.estimate, "learned": self.learned, "collapsed": self.provisional});
+        if self.estimate.is_some_and(|it| it.source == CapacitySource::Reported) {
+            stored["age"] = json!(self.measured.at.saturating_sub(self.measured.reported.2).max(self.age));
+        }
+        stored
     }
 
     pub(super) fn resume(&mut self, now: Duration) {
@@ -222,18 +215,17 @@ impl Measured {
         let elapsed = now.saturating_sub(std::mem::replace(&mut self.at, now));
         self.weight = (destination.weight, if destination.weight < self.weight.0 { now } else { self.weight.1 });
         self.load = (inflow.planned + destination.remote_load) / destination.weight;
-        self.displaced = inflow.displaced / destination.weight;
         // Just after endpoints go, reports still count their calls.
         if now >= self.weight.1 + SUSTAINED {
             self.latest = served;
             self.served += (served - self.served) * elapsed.div_duration_f64(SUSTAINED).min(1.0);
         }
-        if self.served >= self.best.0 || now > self.best.1 + P.window {
+        if self.served >= self.best.0 || now > self.best.1 + WINDOW {
             self.best = (self.served, now);
         }
         let (loads, since) = &mut self.carried;
         loads[0] = if inflow.troubled { 0.0 } else { loads[0].min(self.load as f32) };
-        let part = if inflow.displaced > 0.0 { P.window } else { CARRIED } / loads.len() as u32;
+        let part = if inflow.is_displaced { WINDOW } else { CARRIED } / loads.len() as u32;
         if now + STEP / 2 >= *since + part {
             let least = f64::from(loads.iter().copied().fold(f32::MAX, f32::min));
             if least >= self.proven.0 || (least > 0.0 && now > self.proven.1 + EXPIRY) {

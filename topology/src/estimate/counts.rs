@@ -6,14 +6,15 @@ use std::ops::{Add, AddAssign};
 use serde::{Deserialize, Serialize};
 
 use super::model::Evidence;
-use super::parameters::P;
+use super::parameters::*;
 
 /// The least odds ratio that matters: a workload's own errors vary by more than a few points where they are frequent.
 const ODDS_RATIO: f64 = 1.5;
 
 /// The two ways in which a reachable path can be worse than another.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(super) enum Signal {
+    #[default]
     Errors,
     Latency,
 }
@@ -64,24 +65,32 @@ impl Counts {
         if calls > 0.0 { events / calls } else { 0.0 }
     }
 
+    pub(super) fn errors(self) -> f64 {
+        self.level(Signal::Errors)
+    }
+
+    pub(super) fn latency(self) -> f64 {
+        self.level(Signal::Latency)
+    }
+
     /// Whether nearly all of several calls fail.
     pub(super) fn fails_altogether(self) -> bool {
-        self.failed >= P.decision && self.level(Signal::Errors) >= P.total_failure
+        self.failed >= DECISION && self.errors() >= TOTAL_FAILURE
     }
 
     /// Whether most of several calls fail.
     pub(super) fn mostly_fail(self) -> bool {
-        self.failed >= P.decision && self.level(Signal::Errors) > 0.5
+        self.failed >= DECISION && self.errors() > 0.5
     }
 
     /// The mean time in progress, streams included.
     pub(super) fn duration(self) -> f64 {
-        Self { held: 0.0, ..self }.level(Signal::Latency)
+        Self { held: 0.0, ..self }.latency()
     }
 
     /// The same without most of what streams add. Unlike calls, they add little above each caller's minimum.
     pub(super) fn without_streams(self) -> f64 {
-        self.duration().min(8.0 * self.level(Signal::Latency))
+        self.duration().min(8.0 * self.latency())
     }
 
     /// Without the failures of calls that began earlier. After a share falls, those are too many for the calls left.
@@ -111,17 +120,22 @@ impl Counts {
         Comparison { signal, level, reference, strength: strength.copysign(level - reference) }
     }
 
+    /// The same test just after calls have moved from here to `there`.
+    pub(super) fn after_move(self, there: Self, signal: Signal) -> Comparison {
+        self.at_best().against(there.at_worst(), signal)
+    }
+
     /// Wald's sequential test: the strength with which these calls are at the level `bad` rather than `good`.
     pub(super) fn favors(self, signal: Signal, good: f64, bad: f64) -> f64 {
         let (events, calls) = self.of(signal);
         match signal {
             Signal::Errors => {
-                let good = good.clamp(P.rare_errors, 1.0 - 2.0 * P.error_gap);
-                let bad = bad.max(good + P.error_gap).min(1.0 - P.error_gap);
+                let good = good.clamp(RARE_ERRORS, 1.0 - 2.0 * ERROR_GAP);
+                let bad = bad.max(good + ERROR_GAP).min(1.0 - ERROR_GAP);
                 events * (bad / good).ln() + (calls - events) * ((1.0 - bad) / (1.0 - good)).ln()
             }
             Signal::Latency => {
-                let bad = bad.max(good + P.latency_gap);
+                let bad = bad.max(good + LATENCY_GAP);
                 let good = good.max(bad / 20.0);
                 (events * (bad / good).ln() - calls * (bad - good)) / bad.max(1.0)
             }
@@ -156,7 +170,7 @@ impl Sum for Counts {
 }
 
 /// How some calls compare with a reference.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize)]
 pub(super) struct Comparison {
     pub(super) signal: Signal,
     /// Their error ratio or latency, and the reference's.
@@ -176,9 +190,9 @@ impl Comparison {
         let Self { level, reference, .. } = *self;
         let matters = match self.signal {
             Signal::Errors => {
-                self.excess() >= P.error_gap && level * (1.0 - reference) >= ODDS_RATIO * reference * (1.0 - level)
+                self.excess() >= ERROR_GAP && level * (1.0 - reference) >= ODDS_RATIO * reference * (1.0 - level)
             }
-            Signal::Latency => self.excess() >= P.latency_gap && level >= P.latency_ratio * reference,
+            Signal::Latency => self.excess() >= LATENCY_GAP && level >= LATENCY_RATIO * reference,
         };
         matters && self.strength >= strength
     }
@@ -218,7 +232,7 @@ mod tests {
         // 30% of all calls hang. The old side still gets the timeouts of twice as many calls.
         let old = Counts { issued: 500.0, finished: 650.0, failed: 300.0, ..Counts::default() };
         let new = Counts { issued: 500.0, finished: 350.0, failed: 0.0, ..Counts::default() };
-        assert!(old.against(new, Signal::Errors).is_worse(P.verdict));
-        assert!(!old.at_best().against(new.at_worst(), Signal::Errors).is_worse(P.hint));
+        assert!(old.against(new, Signal::Errors).is_worse(VERDICT));
+        assert!(!old.after_move(new, Signal::Errors).is_worse(HINT));
     }
 }

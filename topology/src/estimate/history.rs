@@ -6,8 +6,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::counts::{Comparison, Counts, Signal, binomial};
-use super::parameters::P;
-use super::stored::{Stored, by_kind, is_default};
+use super::parameters::*;
+use super::stored::by_kind;
 
 /// A baseline with fewer calls is completed by the prior, which counts for this many.
 const ESTABLISHED: f64 = 200.0;
@@ -16,10 +16,9 @@ pub(super) const PRIOR_LATENCY: f64 = 0.05;
 /// The least rise of the calls in progress. A client that calls at a fixed period can have one in progress at every
 /// report, or at none.
 const IN_PROGRESS_GAP: f64 = 1.5;
-pub(super) const PERSISTENT: usize = P.persistence.as_secs() as usize;
 
 /// A departure from the baseline.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize)]
 pub(super) struct Symptom {
     /// The calls since it began, and how many seconds they cover.
     pub(super) calls: Counts,
@@ -47,10 +46,8 @@ impl Symptom {
         // Least-request balancing sends up to twice its share to an endpoint that fails fast.
         let explained = reference + (2.0 / f64::from(ready)).min(0.2) * (1.0 - reference);
         let exceeds = match signal {
-            Signal::Errors => {
-                level > explained && binomial(self.calls.failed, self.calls.finished, explained) >= P.hint
-            }
-            Signal::Latency => level >= 2.0 * P.latency_ratio * reference,
+            Signal::Errors => level > explained && binomial(self.calls.failed, self.calls.finished, explained) >= HINT,
+            Signal::Latency => level >= 2.0 * LATENCY_RATIO * reference,
         };
         ready >= 5 && !exceeds
     }
@@ -58,21 +55,21 @@ impl Symptom {
 
 /// What a path's calls are usually like.
 #[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize)]
-struct Baseline {
+pub(super) struct Baseline {
     #[serde(with = "by_kind")]
-    tally: Counts,
+    pub(super) tally: Counts,
     seconds: f64,
     /// Whether it counts however small it is, because nothing better was found.
     adopted: bool,
 }
 
 impl Baseline {
-    fn of(tally: Counts, seconds: usize) -> Self {
+    pub(super) fn of(tally: Counts, seconds: usize) -> Self {
         Self { tally, seconds: seconds as f64, adopted: true }
     }
 
     fn learn(&mut self, calls: Counts) {
-        let kept = 1.0 - 1.0 / P.memory.as_secs_f64();
+        let kept = 1.0 - 1.0 / MEMORY.as_secs_f64();
         (self.tally, self.seconds) = (self.tally.scaled(kept) + calls, self.seconds * kept + 1.0);
     }
 
@@ -80,7 +77,7 @@ impl Baseline {
     fn completed(&self, further: Counts, prior: Counts) -> Counts {
         let calls = self.tally + further;
         // Even a few calls bound the latency.
-        let open = prior.open.min((calls.open + 1.5 * P.hint) / calls.issued * prior.issued);
+        let open = prior.open.min((calls.open + 1.5 * HINT) / calls.issued * prior.issued);
         if self.adopted || calls.issued >= ESTABLISHED { calls } else { calls + Counts { open, ..prior } }
     }
 }
@@ -106,23 +103,17 @@ impl Second {
 
 /// The calls of one path.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(super) struct History {
-    baseline: Baseline,
+    pub(super) baseline: Baseline,
     /// The seconds with reports, oldest first.
-    #[serde(default, skip_serializing_if = "is_default")]
     window: VecDeque<Second>,
 }
 
 /// What is expected of a path that has no baseline: the `service`'s other paths, plus the path's round trip in seconds.
 pub(super) fn prior(service: Counts, round_trip: f64) -> Counts {
     let open = service.without_streams().max(PRIOR_LATENCY) + round_trip;
-    Counts { open, ..Counts::at(Signal::Errors, service.level(Signal::Errors), 1.0) }.scaled(2.0 * ESTABLISHED)
-}
-
-impl Stored for History {
-    fn stored(&self) -> Self {
-        Self { baseline: self.baseline, ..Self::default() }
-    }
+    Counts { open, ..Counts::at(Signal::Errors, service.errors(), 1.0) }.scaled(2.0 * ESTABLISHED)
 }
 
 impl History {
@@ -137,7 +128,7 @@ impl History {
     /// Moves old seconds out of the window, and into the baseline if they are `usual`.
     pub(super) fn age(&mut self, usual: bool, now: Duration) {
         let mut learned = self.window.len() > 2 * PERSISTENT && self.baseline.seconds < self.window.len() as f64;
-        while let Some(old) = self.window.pop_front_if(|it| it.began() + P.window <= now) {
+        while let Some(old) = self.window.pop_front_if(|it| it.began() + WINDOW <= now) {
             if usual {
                 self.baseline.learn(old.calls());
                 learned = true;
@@ -145,7 +136,7 @@ impl History {
         }
         // A baseline from a bad time would hide the next fault for minutes.
         let recent = if learned { self.last(self.window.len()) } else { Counts::default() };
-        let improved = |signal| self.baseline.tally.against(recent, signal).is_worse(P.suspicion);
+        let improved = |signal| self.baseline.tally.against(recent, signal).is_worse(SUSPICION);
         if improved(Signal::Errors) || improved(Signal::Latency) {
             self.baseline = Baseline::of(recent, self.window.len());
         }
@@ -153,8 +144,7 @@ impl History {
 
     /// Drops the seconds that had `symptom`, if the later ones clearly do not. Returns whether it did.
     pub(super) fn forget_if_ended(&mut self, symptom: &Symptom) -> bool {
-        let ended =
-            (PERSISTENT..=self.window.len()).find(|seconds| symptom.shows_in(self.last(*seconds)) <= -P.decision);
+        let ended = (PERSISTENT..=self.window.len()).find(|seconds| symptom.shows_in(self.last(*seconds)) <= -DECISION);
         ended.map(|seconds| drop(self.window.drain(..=self.window.len() - seconds))).is_some()
     }
 
@@ -167,9 +157,9 @@ impl History {
     pub(super) fn learn_before(&mut self, seconds: usize) {
         let older: Vec<_> = self.window.drain(..self.window.len().saturating_sub(seconds)).collect();
         // Slowness may have begun before it showed, or come in bursts.
-        let usual = (self.baseline.tally + older.iter().map(Second::calls).sum()).level(Signal::Latency);
+        let usual = (self.baseline.tally + older.iter().map(Second::calls).sum()).latency();
         let is_usual =
-            |calls: &Counts| calls.of(Signal::Latency).0 < P.latency_ratio * usual * calls.issued + IN_PROGRESS_GAP;
+            |calls: &Counts| calls.of(Signal::Latency).0 < LATENCY_RATIO * usual * calls.issued + IN_PROGRESS_GAP;
         older.iter().map(Second::calls).filter(is_usual).for_each(|calls| self.baseline.learn(calls));
     }
 
@@ -179,11 +169,6 @@ impl History {
 
     pub(super) fn clear(&mut self) {
         self.window.clear();
-    }
-
-    /// Makes `symptom` the baseline.
-    pub(super) fn adopt(&mut self, symptom: &Symptom) {
-        self.baseline = Baseline::of(symptom.calls, symptom.seconds);
     }
 
     /// The calls of the last `seconds` that had reports.
@@ -200,10 +185,6 @@ impl History {
     pub(super) fn baseline_age(&self) -> Duration {
         let seconds = if self.baseline.tally.issued >= ESTABLISHED { self.baseline.seconds } else { 0.0 };
         Duration::try_from_secs_f64(seconds).unwrap_or_default()
-    }
-
-    pub(super) fn baseline(&self) -> Counts {
-        self.baseline.tally
     }
 
     /// Everything that was measured before the last `seconds`, completed by `prior` if that is too little.
@@ -227,13 +208,13 @@ impl History {
         let before: Vec<Counts> = before.collect();
         let strongest = |signal: Signal| {
             // The bursts are part of the evidence.
-            let needed = if recurs && signal == Signal::Latency { 2.0 * P.verdict } else { P.suspicion };
+            let needed = if recurs && signal == Signal::Latency { 2.0 * VERDICT } else { SUSPICION };
             let mut calls = Counts::default();
             let suffixes = self.window.iter().zip(&before).rev().zip(1..).filter_map(|((second, before), seconds)| {
                 calls += second.calls();
                 let symptom = Symptom { calls, seconds, comparison: calls.against(*before, signal) };
                 let holds = || match signal {
-                    Signal::Errors => symptom.shows_in(current) > if ongoing { -P.decision } else { 0.0 },
+                    Signal::Errors => symptom.shows_in(current) > if ongoing { -DECISION } else { 0.0 },
                     Signal::Latency => self.is_slow(&symptom, *before, ongoing || recurs),
                 };
                 (symptom.comparison.is_worse(needed) && holds()).then_some(symptom)
@@ -248,10 +229,10 @@ impl History {
     fn is_slow(&self, symptom: &Symptom, before: Counts, ongoing: bool) -> bool {
         // The number of streams drifts by several times its usual distance from its minimum, or by its own noise.
         let usual = symptom.comparison.reference;
-        let rise = before.duration().clamp(P.latency_ratio * usual, P.latency_ratio.powi(2) * usual);
+        let rise = before.duration().clamp(LATENCY_RATIO * usual, LATENCY_RATIO.powi(2) * usual);
         let slow = self.window.iter().rev().take(PERSISTENT).filter(|it| {
             let (open, issued) = it.calls().of(Signal::Latency);
-            open >= issued * usual + IN_PROGRESS_GAP.max(issued * rise).max(P.hint * it.calls().held.sqrt())
+            open >= issued * usual + IN_PROGRESS_GAP.max(issued * rise).max(HINT * it.calls().held.sqrt())
         });
         let longer = symptom.calls.duration() - before.duration() >= symptom.comparison.excess() / 2.0;
         symptom.seconds >= PERSISTENT && (ongoing || longer) && slow.count() >= if ongoing { 1 } else { PERSISTENT - 1 }

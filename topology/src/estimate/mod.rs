@@ -20,7 +20,6 @@ mod recovery;
 pub mod replay;
 mod scope;
 mod shift;
-mod sides;
 mod source;
 mod stored;
 mod zones;
@@ -28,17 +27,16 @@ mod zones;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
 use capacity::{Capacity, Inflow};
-use counts::{Counts, Signal};
+use counts::Counts;
 use identities::Identities;
 pub use model::{
     ClientKind, Destination, Destinations, Evidence, Outcome, PathState, PathStatus, Probe, Sample, Source, Trust,
 };
 use scope::Scope;
 use source::{Findings, Paths};
-use stored::pairs;
 pub use zones::Zones;
 
 use crate::feedback::{Estimate, Limit, Mode, Modes};
@@ -86,13 +84,11 @@ impl<'a> Context<'a> {
 
 /// Path health and capacity estimates of one service port, for the clients of one cluster. Its serialized form holds what
 /// must survive a restart.
-#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Estimator {
-    #[serde(serialize_with = "stored::values", deserialize_with = "pairs::deserialize")]
     sources: FlatMap<Locality, Paths>,
     /// Of the destinations that have had calls.
-    #[serde(serialize_with = "stored::values", deserialize_with = "pairs::deserialize")]
     capacities: FlatMap<Locality, Capacity>,
     modes: Modes,
     /// Whether it was resumed since the last step. Shifts and tests are not stored, so their limits have changed.
@@ -122,7 +118,7 @@ impl Estimator {
         let before = (self.limits(), self.estimates());
         self.modes = context.modes;
         self.identities.age(now);
-        let service: Counts = self.all_paths().map(|(.., path)| path.history.baseline()).sum();
+        let service: Counts = self.all_paths().map(|(.., path)| path.history.baseline.tally).sum();
         let mut findings = Findings::default();
         let movers = self.sources.values().filter(|source| source.has_limits()).count().max(1) as f64;
         for source in context.sources {
@@ -131,7 +127,7 @@ impl Estimator {
         }
         self.sources.retain(|_, source| now < source.seen + REMEMBERED);
         self.sources.values_mut().filter(|source| source.seen != now).for_each(Paths::pause);
-        self.estimate_capacity(context, service.level(Signal::Errors), &findings, now);
+        self.estimate_capacity(context, service.errors(), &findings, now);
         let changed = std::mem::take(&mut self.resumed) || before != (self.limits(), self.estimates());
         Outcome { changed, probe: findings.probe, transitions: self.transitions(now) }
     }

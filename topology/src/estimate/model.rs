@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::parameters::P;
+use super::parameters::TOTAL_FAILURE;
 use crate::names::Locality;
 use crate::plan::Plan;
 
@@ -184,7 +184,7 @@ impl Evidence {
     /// Whether nearly every call fails.
     pub(super) fn is_outage(self) -> bool {
         match self {
-            Self::Errors { ratio, .. } => ratio >= P.total_failure,
+            Self::Errors { ratio, .. } => ratio >= TOTAL_FAILURE,
             Self::Latency { .. } => false,
             Self::NoConnection => true,
         }

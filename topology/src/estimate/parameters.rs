@@ -4,69 +4,46 @@
 
 use std::time::Duration;
 
-/// The estimator's tuning.
-pub(super) struct Parameters {
-    /// How long calls are kept apart from the baseline. It is enough to find 10% errors at a few calls a second.
-    pub(super) window: Duration,
-    /// The time constant of the baseline. Errors that creep up over minutes must still stand out.
-    pub(super) memory: Duration,
-    /// How long a symptom must last to be more than a burst: three reports.
-    pub(super) persistence: Duration,
-    /// How long a symptom is left alone when it has followed its calls twice.
-    pub(super) patience: Duration,
-    /// The strength of a suspicion. Each path is examined millions of times a day.
-    pub(super) suspicion: f64,
-    /// The strength of a verdict.
-    pub(super) verdict: f64,
-    /// The strength of a decision that is cheap to correct, such as passing a step. It is wrong once in 100 times.
-    pub(super) decision: f64,
-    /// The strength that supports other evidence. Sides that are alike reach it about once in 20 times.
-    pub(super) hint: f64,
-    /// The least difference in error ratio that is worth moving calls.
-    pub(super) error_gap: f64,
-    /// The least ratio of latencies that is worth moving calls.
-    pub(super) latency_ratio: f64,
-    /// The least difference in latency that is worth moving calls, in seconds.
-    pub(super) latency_gap: f64,
-    /// The error ratio that any healthy path may have, so that one failure decides nothing.
-    pub(super) rare_errors: f64,
-    /// The error ratio of a total failure. Calls cannot do worse elsewhere, so it is left in one step.
-    pub(super) total_failure: f64,
-    /// The fractions of a source's calls that keep comparing paths after a tie: in its region, and outside.
-    pub(super) after_tie: (f64, f64),
-    /// The largest trial. A neighbor at the default target utilization has room for it.
-    pub(super) largest_trial: f64,
-    /// The calls per second that a trial spares the symptom. That many show a difference in one or two reports.
-    pub(super) trial_sample: f64,
-    /// The least and the most that a step adds to a destination beyond its proven load, as a fraction of its load.
-    pub(super) unproven_step: (f64, f64),
-    /// The factor by which each step of a recovery raises the share: six steps lead from 0.5% to everything.
-    pub(super) growth: f64,
-    /// The fraction of its success rate at which an overloaded destination is held.
-    pub(super) relief: f64,
-}
-
-pub(super) const P: Parameters = Parameters {
-    window: Duration::from_secs(30),
-    memory: Duration::from_secs(600),
-    persistence: Duration::from_secs(3),
-    patience: Duration::from_secs(60),
-    suspicion: 20.0,
-    verdict: 6.0,
-    decision: 4.6,
-    hint: 2.0,
-    error_gap: 0.02,
-    latency_ratio: 2.0,
-    latency_gap: 0.01,
-    rare_errors: 0.005,
-    total_failure: 0.9,
-    after_tie: (0.02, 0.003),
-    largest_trial: 0.25,
-    trial_sample: 20.0,
-    unproven_step: (0.12, 0.3),
-    growth: 3.0,
-    relief: 0.85,
-};
-
 /// After this long every client has reported once more.
 pub(super) const REPORTED: Duration = Duration::from_millis(1250);
+/// How long a symptom must last to be more than a burst: three reports.
+pub(super) const PERSISTENCE: Duration = Duration::from_secs(3);
+pub(super) const PERSISTENT: usize = PERSISTENCE.as_secs() as usize;
+/// How long the paths in use must have been worse before one that still fails is preferred.
+pub(super) const LASTING: Duration = Duration::from_secs(5);
+/// How long calls are kept apart from the baseline. It is enough to find 10% errors at a few calls a second.
+pub(super) const WINDOW: Duration = Duration::from_secs(30);
+/// How long a symptom is left alone when it has followed its calls twice.
+pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+/// The time constant of the baseline. Errors that creep up over minutes must still stand out.
+pub(super) const MEMORY: Duration = Duration::from_secs(600);
+
+/// The strength of a suspicion. Each path is examined millions of times a day.
+pub(super) const SUSPICION: f64 = 20.0;
+/// The strength of a verdict.
+pub(super) const VERDICT: f64 = 6.0;
+/// The strength of a decision that is cheap to correct, such as passing a step. It is wrong once in 100 times.
+pub(super) const DECISION: f64 = 4.6;
+/// The strength that supports other evidence. Sides that are alike reach it about once in 20 times.
+pub(super) const HINT: f64 = 2.0;
+
+/// The least difference in error ratio that is worth moving calls.
+pub(super) const ERROR_GAP: f64 = 0.02;
+/// A path that failed more than this is tested as if it had failed this much, so that a partial recovery does not pass.
+pub(super) const WORST_GAP: f64 = 0.3;
+/// The least ratio of latencies that is worth moving calls, and their least difference in seconds.
+pub(super) const LATENCY_RATIO: f64 = 2.0;
+pub(super) const LATENCY_GAP: f64 = 0.01;
+/// The error ratio that any healthy path may have, so that one failure decides nothing.
+pub(super) const RARE_ERRORS: f64 = 0.005;
+/// The error ratio of a total failure. Calls cannot do worse elsewhere, so it is left in one step.
+pub(super) const TOTAL_FAILURE: f64 = 0.9;
+
+/// The fraction of a source's calls that keep comparing the paths in its region after a tie. A path is in use above it.
+pub(super) const SAMPLE: f64 = 0.02;
+/// The largest trial. A neighbor at the default target utilization has room for it.
+pub(super) const LARGEST_TRIAL: f64 = 0.25;
+/// The factor by which each step of a recovery raises the share: six steps lead from 0.5% to everything.
+pub(super) const GROWTH: f64 = 3.0;
+/// The fraction of its success rate at which an overloaded destination is held.
+pub(super) const RELIEF: f64 = 0.85;

@@ -8,13 +8,11 @@ use super::STEP;
 use super::bursts::Bursts;
 use super::callers::Callers;
 use super::counts::{Counts, Signal};
-use super::history::{History, PERSISTENT, Symptom};
+use super::history::{History, Symptom};
 use super::model::{Evidence, PathStatus, Sample};
-use super::parameters::{P, REPORTED};
+use super::parameters::*;
 use super::reach::Reach;
 use super::recovery::Avoided;
-use super::scope::Scope;
-use super::stored::{Stored, is_default};
 use super::zones::Covered;
 use crate::flat_map::FlatMap;
 use crate::names::Locality;
@@ -41,40 +39,28 @@ pub(super) struct Path {
     /// How often it was avoided again, or failed a test, without a long healthy time in between.
     pub(super) strikes: u32,
     /// When it was last avoided.
-    #[serde(default, skip_serializing_if = "is_default")]
     released: Option<Duration>,
-    #[serde(default, skip_serializing_if = "is_default")]
     pub(super) bursts: Bursts,
-    #[serde(default, skip_serializing_if = "is_default")]
     pub(super) suspect: Option<Suspect>,
     /// Set while its destination is limited on the evidence of many services.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub(super) covered: Option<Box<Covered>>,
-    #[serde(default, skip_serializing_if = "is_default")]
     pub(super) reach: Reach,
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub(super) run: Run,
+    /// When the shares last changed, and the reports that began since.
+    pub(super) settled: Duration,
+    pub(super) run: Counts,
     /// Its share in the served plan.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub(super) share: f64,
     /// When that last rose by a tenth.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub(super) gained: Duration,
     /// Its share when its source last had no limits.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub(super) share_without_limits: f64,
     /// The status that was last logged, and when.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub(super) logged: Option<Box<(PathStatus, Duration)>>,
-    #[serde(default, skip_serializing_if = "is_default")]
     pub(super) pending: Vec<Sample>,
-    #[serde(default, skip_serializing_if = "is_default")]
     pub(super) callers: Callers,
     /// A moving average of its calls per second, and when that was updated.
-    #[serde(default, skip_serializing_if = "is_default")]
     issued: (f64, Duration),
     /// The calls that its share should have brought it since its last one, and since when.
-    #[serde(default, skip_serializing_if = "is_default")]
     missed: Option<(f64, Duration)>,
 }
 
@@ -94,20 +80,6 @@ impl Suspect {
     }
 }
 
-/// The reports that began after the shares last changed.
-#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
-pub(super) struct Run {
-    pub(super) since: Duration,
-    pub(super) calls: Counts,
-}
-
-impl Stored for Path {
-    fn stored(&self) -> Self {
-        let (history, avoided) = (self.history.stored(), self.avoided.as_ref().map(|it| Box::new(it.stored())));
-        Self { history, avoided, strikes: self.strikes, ..Self::default() }
-    }
-}
-
 impl Path {
     pub(super) fn is_troubled(&self) -> bool {
         self.suspect.is_some() || self.avoided.is_some() || self.covered.is_some()
@@ -117,9 +89,19 @@ impl Path {
         self.avoided.as_ref().is_some_and(|avoided| avoided.is_unreachable() && avoided.cap() == 0.0)
     }
 
+    /// Calls per second, by the last report of each caller.
+    pub(super) fn latest(&self, now: Duration) -> Counts {
+        self.callers.latest(now)
+    }
+
     /// Whether nearly every call fails now. The newest second would not tell: it may hold only one caller's report.
     pub(super) fn is_down(&self, now: Duration) -> bool {
-        self.callers.latest(now).fails_altogether()
+        self.latest(now).fails_altogether()
+    }
+
+    /// Its symptom, if that is errors.
+    pub(super) fn errors(&self) -> Option<Symptom> {
+        self.suspect.filter(Suspect::fails).map(|it| it.symptom)
     }
 
     /// The share that limits on other paths have moved to it.
@@ -129,28 +111,23 @@ impl Path {
 
     /// Whether it has calls in spite of its limit, because nothing else can take them.
     pub(super) fn is_forced(&self) -> bool {
-        self.cap().is_some_and(|cap| self.share > cap + P.after_tie.0)
+        self.cap().is_some_and(|cap| self.share > cap + SAMPLE)
     }
 
     /// Its limit, apart from a shift.
     pub(super) fn cap(&self) -> Option<f64> {
-        self.avoided.as_ref().map(|avoided| avoided.cap()).or_else(|| self.covered.as_ref()?.cap)
+        self.avoided.as_ref().map(|avoided| avoided.cap()).or_else(|| self.covered.as_ref()?.cap())
     }
 
     /// What it is limited for: the signal, its level elsewhere, and its level on this path.
     pub(super) fn fault(&self) -> Option<(Signal, f64, f64)> {
-        Some(match self.avoided.as_ref().map(|it| it.evidence).or(self.covered.as_ref().map(|it| it.evidence))? {
-            Evidence::Errors { ratio, reference } => (Signal::Errors, reference, ratio),
-            Evidence::Latency { seconds, reference } => (Signal::Latency, reference, seconds),
-            Evidence::NoConnection => (Signal::Errors, 0.0, 1.0),
-        })
-    }
-
-    /// Whether a `symptom` on other paths calls its limit into question. An overload would return, so that takes more.
-    pub(super) fn may_be_sampled(&self, to: &Locality, symptom: &Symptom, scope: &Scope<'_>) -> bool {
-        let is_held = self.avoided.as_ref().is_some_and(|it| it.overloaded);
-        let is_needed = self.share_without_limits > 0.0 && symptom.calls.level(Signal::Errors) > 0.5;
-        self.cap().is_some() && (!is_held || is_needed) && (!self.is_unreachable() || scope.answers(to))
+        Some(
+            match self.avoided.as_ref().map(|it| it.evidence).or(self.covered.as_ref().map(|it| it.zone.evidence))? {
+                Evidence::Errors { ratio, reference } => (Signal::Errors, reference, ratio),
+                Evidence::Latency { seconds, reference } => (Signal::Latency, reference, seconds),
+                Evidence::NoConnection => (Signal::Errors, 0.0, 1.0),
+            },
+        )
     }
 
     /// Whether it holds nothing worth keeping.
@@ -185,8 +162,7 @@ impl Path {
     pub(super) fn absorb(&mut self, usual_latency: Option<f64>, shift: Option<Signal>, now: Duration) -> bool {
         self.history.age(shift.is_none() && !self.is_troubled(), now);
         // New streams still open while calls only fail, and would later pass for slow calls.
-        let only_fails =
-            self.avoided.is_none() && self.suspect.is_some_and(|it| it.fails()) && !self.is_backing_up(Counts::default);
+        let only_fails = self.avoided.is_none() && self.errors().is_some() && !self.is_backing_up(Counts::default);
         let unusual = shift == Some(Signal::Latency) || (self.is_troubled() && !only_fails);
         self.callers.expire(now);
         if self.pending.is_empty() {
@@ -202,29 +178,29 @@ impl Path {
             sample.failed = if hangs { sample.issued } else { sample.failed };
             // New shares take a moment to reach the clients.
             let began = now.saturating_sub(sample.interval);
-            let is_in_run = began >= self.run.since + STEP || self.run.since.is_zero();
+            let is_in_run = began >= self.settled + STEP || self.settled.is_zero();
             let counts = self.callers.observe(&sample, unusual, is_in_run, now);
             calls += counts;
             if is_in_run {
-                self.run.calls += counts;
+                self.run += counts;
             }
             if is_in_run || !self.history.is_empty() {
                 self.history.add(counts, began);
             }
         }
-        self.issued = (self.rate(now) + calls.issued / P.persistence.as_secs_f64(), now);
+        self.issued = (self.rate(now) + calls.issued / PERSISTENCE.as_secs_f64(), now);
         self.reach.observe(calls, self.issued.0, now);
         true
     }
 
     /// Compares the recent calls with the baseline.
     pub(super) fn examine(&mut self, prior: Counts, now: Duration) {
-        self.bursts = self.bursts.after(self.callers.latest(now), || self.usual(prior), now);
+        self.bursts = self.bursts.after(self.latest(now), || self.usual(prior), now);
         let recurs = self.bursts.recur(now);
         self.suspect.take_if(|it| (it.fails() || !recurs) && self.history.forget_if_ended(&it.symptom));
         // The newest second lacks the callers that have yet to report, and those may be the ones that succeed.
         let is_mix = |Symptom { comparison, seconds, .. }: &Symptom| {
-            let rise = self.callers.latest(now).level(comparison.signal) - comparison.reference;
+            let rise = self.latest(now).level(comparison.signal) - comparison.reference;
             *seconds <= PERSISTENT && (!self.has_reported(now) || rise < comparison.excess() / 4.0)
         };
         let symptom = self
@@ -241,25 +217,20 @@ impl Path {
 
     /// Its latest calls, if their error ratio clearly differs from that of the earlier ones `since` then.
     pub(super) fn change(&self, since: Duration, now: Duration) -> Option<Symptom> {
-        let age = now.saturating_sub(since + P.persistence).as_secs() as usize;
-        // A new suspicion empties the window, and new shares end the run.
-        let window = self.history.since(since + REPORTED);
-        let all =
-            if self.run.since >= since && self.run.calls.issued > window.issued { self.run.calls } else { window };
-        [1, 2, 4].map(|it| it * PERSISTENT).into_iter().filter(|seconds| *seconds <= age).find_map(|seconds| {
-            let (calls, latest) = (self.history.last(seconds), self.callers.latest(now));
+        let (age, all) = (now.saturating_sub(since + PERSISTENCE).as_secs(), self.history.since(since + REPORTED));
+        [1, 2, 4].map(|it| it * PERSISTENT).into_iter().filter(|it| *it as u64 <= age).find_map(|seconds| {
+            let calls = self.history.last(seconds);
             let earlier = all + calls.scaled(-1.0);
             let comparison = calls.against(earlier, Signal::Errors);
-            let has_fallen = earlier.against(calls, Signal::Errors).is_worse(P.suspicion);
-            let has_risen = comparison.is_worse(P.suspicion) && comparison.reference < 0.5;
-            let lasts = 2.0 * latest.level(Signal::Errors) > comparison.level;
-            ((has_risen || has_fallen) && lasts).then_some(Symptom { calls, seconds, comparison })
+            let has_fallen = earlier.against(calls, Signal::Errors).is_worse(SUSPICION);
+            let has_risen = comparison.is_worse(SUSPICION) && comparison.reference < 0.5;
+            (has_risen || has_fallen).then_some(Symptom { calls, seconds, comparison })
         })
     }
 
     /// Starts a new run, because shares have changed.
     pub(super) fn restart(&mut self, now: Duration) {
-        self.run = Run { since: now, ..Run::default() };
+        (self.settled, self.run) = (now, Counts::default());
         self.callers.restart();
     }
 
@@ -272,7 +243,7 @@ impl Path {
 
     /// Whether its run has a report from every caller.
     pub(super) fn has_reported(&self, now: Duration) -> bool {
-        now >= self.run.since + 2 * REPORTED || (now >= self.run.since + REPORTED && self.callers.have_reported(now))
+        now >= self.settled + 2 * REPORTED || (now >= self.settled + REPORTED && self.callers.have_reported(now))
     }
 
     /// Limits it until its first test.
@@ -292,13 +263,13 @@ impl Path {
     pub(super) fn release(&mut self, now: Duration) {
         self.start_over(now);
         (self.avoided, self.released) = (None, Some(now));
-        self.covered.iter_mut().for_each(|covered| covered.cap = None);
+        self.covered.iter_mut().for_each(|covered| covered.is_enforced = false);
     }
 
     /// The time until its next test.
     pub(super) fn backoff(&self, avoided: &Avoided, hold_down: Duration) -> Duration {
         if avoided.is_unconfirmed() {
-            return P.persistence;
+            return PERSISTENCE;
         }
         let (first, most) = if avoided.is_slow() { (3, MOST_STRIKES + 1) } else { (2, MOST_STRIKES) };
         (hold_down / 2).saturating_mul(first << self.strikes.min(most))
@@ -306,7 +277,7 @@ impl Path {
 
     /// Calls per second, lately.
     pub(super) fn rate(&self, now: Duration) -> f64 {
-        self.issued.0 * (-now.saturating_sub(self.issued.1).div_duration_f64(P.persistence)).exp()
+        self.issued.0 * (-now.saturating_sub(self.issued.1).div_duration_f64(PERSISTENCE)).exp()
     }
 
     /// Its calls before any trouble, completed by `prior` if they are too few.
@@ -317,6 +288,6 @@ impl Path {
     /// Whether far more calls are in progress than usual: the first sign that packets are dropped.
     pub(super) fn is_backing_up(&self, prior: impl FnOnce() -> Counts) -> bool {
         let (open, issued) = self.history.last(1).of(Signal::Latency);
-        open >= 3.0 && open >= 3.0 * issued * self.usual(prior()).level(Signal::Latency)
+        open >= 3.0 && open >= 3.0 * issued * self.usual(prior()).latency()
     }
 }

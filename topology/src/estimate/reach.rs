@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::counts::Counts;
 use super::model::Probe;
-use super::parameters::{P, REPORTED};
+use super::parameters::*;
 
 /// An older probe says nothing about the present.
 const FRESH: Duration = Duration::from_secs(5);
@@ -63,9 +63,9 @@ impl Reach {
     /// `usual_errors` gives the path's usual error ratio.
     pub(super) fn is_unanswered(&self, usual_errors: impl FnOnce() -> f64, now: Duration) -> bool {
         let quiet_for = self.last_success.map(|at| now.saturating_sub(at));
-        let failing = self.failing.is_some_and(|(_, calls)| {
-            calls * usual_errors().max(P.rare_errors).ln() <= UNANSWERED * P.rare_errors.ln()
-        });
+        let failing = self
+            .failing
+            .is_some_and(|(_, calls)| calls * usual_errors().max(RARE_ERRORS).ln() <= UNANSWERED * RARE_ERRORS.ln());
         let stopped = self.busy && quiet_for.is_some_and(|quiet| quiet > 2 * REPORTED && quiet < 2 * FRESH);
         // With many clients, those that report between two successes may happen to have none.
         (failing && quiet_for.is_none_or(|quiet| quiet >= REPORTED / 2)) || stopped

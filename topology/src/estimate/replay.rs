@@ -31,12 +31,9 @@ struct Frame {
     state: Option<State>,
     #[serde(skip_serializing_if = "Option::is_none")]
     settings: Option<Settings>,
-    /// Each source's plan, and whether it is silent.
+    /// Each source's plan, whether it is silent, and whether it is mixed.
     #[serde(skip_serializing_if = "Option::is_none")]
-    sources: Option<Vec<(Plan, bool)>>,
-    /// The sources that are [`Source::mixed`].
-    #[serde(skip_serializing_if = "Option::is_none")]
-    mixed: Option<Vec<Locality>>,
+    sources: Option<Vec<(Plan, bool, bool)>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     destinations: Option<Vec<(Locality, Destination)>>,
     /// By source and destination.
@@ -47,11 +44,7 @@ struct Frame {
 }
 
 /// All of an estimator's state, with the reports that it has yet to evaluate.
-#[derive(Debug, Serialize, Deserialize)]
-struct State {
-    sources: Vec<(Locality, Paths)>,
-    capacities: Vec<(Locality, Capacity)>,
-}
+type State = (FlatMap<Locality, Paths>, FlatMap<Locality, Capacity>);
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -100,17 +93,14 @@ impl Recorder {
             let pending = estimator.all_paths().filter(|(.., path)| !path.pending.is_empty());
             frame.reports = pending.map(|(from, to, path)| (from.clone(), to.clone(), path.pending.clone())).collect();
         } else {
-            let (sources, capacities) = (estimator.sources.clone(), estimator.capacities.clone());
-            frame.state = Some(State { sources: Vec::from_iter(sources), capacities: Vec::from_iter(capacities) });
+            frame.state = Some((estimator.sources.clone(), estimator.capacities.clone()));
             self.segments.back_mut().into_iter().for_each(|(_, text)| text.shrink_to_fit());
             self.segments.push_back((now, String::new()));
         }
         let latest = self.latest.insert(latest.unwrap_or_default());
         frame.settings = if_changed(&mut latest.settings, Settings::of(context));
-        frame.sources =
-            if_changed(&mut latest.sources, context.sources.iter().map(|it| (it.plan.clone(), it.silent)).collect());
-        let mixed = context.sources.iter().filter(|it| it.mixed).map(|it| it.plan.client.clone());
-        frame.mixed = if_changed(&mut latest.mixed, mixed.collect());
+        let sources = context.sources.iter().map(|it| (it.plan.clone(), it.silent, it.mixed));
+        frame.sources = if_changed(&mut latest.sources, sources.collect());
         frame.destinations = if_changed(&mut latest.destinations, Vec::from_iter(context.destinations.clone()));
         let outcome = estimator.step(context, now);
         frame.transitions.clone_from(&outcome.transitions);
@@ -156,13 +146,9 @@ impl Settings {
             from.flat_map(|from| context.topology.regions.iter().map(move |to| [from.clone(), to.name.clone()]));
         let round_trips =
             pairs.filter_map(|pair| context.topology.link(&pair[0], &pair[1]).map(|link| (pair, link.rtt)));
+        let (modes, failback) = (context.modes, context.policy.locality.failback);
         let zones = context.zones.filter(|zones| !zones.is_quiet()).cloned();
-        Self {
-            modes: context.modes,
-            failback: context.policy.locality.failback,
-            round_trips: round_trips.collect(),
-            zones,
-        }
+        Self { modes, failback, round_trips: round_trips.collect(), zones }
     }
 }
 
@@ -192,11 +178,9 @@ pub fn replay(json: &str) -> Result<Vec<Decision>, serde_json::Error> {
     let start = frames.first().map_or(Duration::ZERO, |frame| frame.now);
     let (mut estimator, mut settings, mut plans) = (Estimator::default(), Settings::default(), Vec::new());
     let (mut destinations, mut decisions) = (BTreeMap::new(), Vec::new());
-    let mut mixed = Vec::new();
     for frame in frames {
-        mixed = frame.mixed.unwrap_or(mixed);
-        if let Some(State { sources, capacities }) = frame.state {
-            (estimator.sources, estimator.capacities) = (FlatMap::from_iter(sources), FlatMap::from_iter(capacities));
+        if let Some(state) = frame.state {
+            (estimator.sources, estimator.capacities) = state;
         }
         (settings, plans) = (frame.settings.unwrap_or(settings), frame.sources.unwrap_or(plans));
         destinations = frame.destinations.map_or(destinations, BTreeMap::from_iter);
@@ -204,20 +188,12 @@ pub fn replay(json: &str) -> Result<Vec<Decision>, serde_json::Error> {
             // They were recorded after their identities were bounded.
             samples.into_iter().for_each(|sample| estimator.accept(&from, &to, sample));
         }
-        let link = |(between, rtt): &([RegionName; 2], Duration)| Link {
-            between: between.clone(),
-            symmetric: false,
-            rtt: *rtt,
-            cost: 1.0,
-        };
-        let links = settings.round_trips.iter().map(link).collect();
+        let links = settings.round_trips.iter().cloned();
+        let links = links.map(|(between, rtt)| Link { between, symmetric: false, rtt, cost: 1.0 }).collect();
         let topology = Topology { name: String::new(), regions: Vec::new(), links, failover: BTreeMap::new(), hash: 0 };
         let mut policy = EffectivePolicy::default();
         policy.locality.failback = settings.failback;
-        let sources: Vec<_> = plans
-            .iter()
-            .map(|(plan, silent)| Source { plan, silent: *silent, mixed: mixed.contains(&plan.client) })
-            .collect();
+        let sources = Vec::from_iter(plans.iter().map(|&(ref plan, silent, mixed)| Source { plan, silent, mixed }));
         let context = Context::new(&topology, &policy, &sources, &destinations);
         let context = Context { modes: settings.modes, zones: settings.zones.as_ref(), ..context };
         let replayed = estimator.step(&context, frame.now).transitions;

@@ -8,7 +8,7 @@ use super::counts::{Counts, Signal};
 use super::endpoints::Generation;
 use super::history::{PRIOR_LATENCY, prior};
 use super::model::Source;
-use super::parameters::P;
+use super::parameters::*;
 use super::path::{Path, Suspect};
 use crate::flat_map::FlatMap;
 use crate::names::Locality;
@@ -16,6 +16,8 @@ use crate::plan::{Carries, PlannedLocality, TOLERANCE};
 
 /// The round trip that is assumed between regions that the topology does not link.
 const UNKNOWN_ROUND_TRIP: Duration = Duration::from_millis(150);
+/// The least and the most that a step adds to a destination beyond its proven load, as a fraction of its load.
+const UNPROVEN_STEP: (f64, f64) = (0.12, 0.3);
 
 pub(super) struct Scope<'a> {
     pub(super) context: &'a Context<'a>,
@@ -73,13 +75,13 @@ impl Scope<'_> {
     /// Whether these `calls` to `destination` wait far longer than the service's calls do.
     pub(super) fn are_queued(&self, destination: &Locality, calls: Counts) -> bool {
         let typical =
-            if self.service.issued < P.suspicion { PRIOR_LATENCY / 2.0 } else { self.service.without_streams() };
+            if self.service.issued < SUSPICION { PRIOR_LATENCY / 2.0 } else { self.service.without_streams() };
         let round_trip = self.round_trip(destination);
         let usual = 1.5 * (typical + round_trip);
         // Refused calls do not wait.
         let accepted = Counts { issued: (calls.issued - calls.failed).max(calls.issued / 2.0), ..calls };
-        let queued = usual + 2.5 * typical + round_trip.max(2.0 * P.latency_gap);
-        accepted.favors(Signal::Latency, usual, queued) >= P.decision
+        let queued = usual + 2.5 * typical + round_trip.max(2.0 * LATENCY_GAP);
+        accepted.favors(Signal::Latency, usual, queued) >= DECISION
     }
 
     /// The highest load per endpoint that any of the service's destinations has carried. It sizes steps, and limits nothing.
@@ -90,7 +92,7 @@ impl Scope<'_> {
     /// The weight of the endpoints of `destination`, and their load. Gateways hide both.
     fn load(&self, destination: &Locality) -> Option<(f64, f64)> {
         let it = self.context.destinations.get(destination).filter(|it| it.weight > 0.0)?;
-        Some((it.weight, self.capacities.get(destination).map_or(it.remote_load / it.weight, Capacity::load)))
+        Some((it.weight, self.capacities.get(destination).map_or(it.remote_load / it.weight, |it| it.measured.load)))
     }
 
     /// The calls per second of all sources to `destination`, or 0 if they are not known.
@@ -102,8 +104,8 @@ impl Scope<'_> {
     pub(super) fn is_unproven(&self, destination: &Locality) -> bool {
         self.capacities.get(destination).is_some_and(|it| {
             // Before anything is proven, a destination that serves almost nothing shows no capacity.
-            let is_known = self.proven() > 0.0 || it.served() > (1.0 - P.total_failure) * it.load();
-            it.load() > 0.0 && it.is_unproven() && 2.0 * it.load() >= self.proven() && is_known
+            let is_known = self.proven() > 0.0 || it.served() > (1.0 - TOTAL_FAILURE) * it.measured.load;
+            it.measured.load > 0.0 && it.is_unproven() && 2.0 * it.measured.load >= self.proven() && is_known
         })
     }
 
@@ -127,30 +129,30 @@ impl Scope<'_> {
         let capacity = self.capacities.get(destination).filter(|it| !is_learned && !it.is_learned());
         let Some((capacity, (weight, load))) = capacity.zip(self.load(destination)) else { return false };
         let full = room * 100.0 / f64::from(self.context.policy.locality.target_utilization_percent.max(1));
-        let latest = path.callers.latest(self.now);
+        let latest = path.latest(self.now);
         let accepted = (capacity.served() * weight).max(latest.issued - latest.failed);
         // In a queue, latency is inversely proportional to the idle capacity.
         let idle = |load: f64| (1.0 - load * weight / full).max(0.05);
         let delay = path.usual(Counts::default()).without_streams() * (idle(capacity.proven()) / idle(load) - 1.0);
         let fits = match suspect.fails() {
             // The first reports may cover only part of a surge, and the planner waits for the others.
-            true => self.now < suspect.since + P.persistence && self.are_queued(destination, latest),
-            false => suspect.symptom.comparison.excess() <= P.latency_ratio * delay,
+            true => self.now < suspect.since + PERSISTENCE && self.are_queued(destination, latest),
+            false => suspect.symptom.comparison.excess() <= LATENCY_RATIO * delay,
         };
         fits || accepted > room + 2.0 * TOLERANCE * full
     }
 
     /// Whether calls queue on `path` and fewer are served than arrive. A cold cache only makes them slow.
     pub(super) fn falls_behind(&self, destination: &Locality, path: &Path) -> bool {
-        let (latest, usual) = (path.callers.latest(self.now), self.service.level(Signal::Errors));
+        let (latest, usual) = (path.latest(self.now), self.service.errors());
         let lacks = |calls: Counts| {
             let expected = calls.issued * (1.0 - usual);
-            expected - calls.succeeded() > P.hint * (1.0 + path.callers.unheld(self.now) + calls.issued * usual).sqrt()
+            expected - calls.succeeded() > HINT * (1.0 + path.callers.unheld(self.now) + calls.issued * usual).sqrt()
         };
-        let is_recent = self.now < path.run.since + P.window / 3;
+        let is_recent = self.now < path.settled + WINDOW / 3;
         path.has_reported(self.now)
             && self.are_queued(destination, latest)
-            && (lacks(latest) || lacks(if is_recent { path.run.calls } else { path.history.last(8) }))
+            && (lacks(latest) || lacks(if is_recent { path.run } else { path.history.last(8) }))
     }
 
     /// Whether `destination` has more load than any of the service's destinations has carried.
@@ -163,16 +165,16 @@ impl Scope<'_> {
         let ((weight, load), proven) = (self.load(destination)?, self.proven());
         // After demand has risen, the proof lags behind what endpoints serve. They may be at their limit, so only half counts.
         let served = self.capacities.values().map(Capacity::served).fold(0.0, f64::max);
-        let most = load.max(proven).max(served / 2.0) * (1.0 + severity.clamp(P.unproven_step.0, P.unproven_step.1));
+        let most = load.max(proven).max(served / 2.0) * (1.0 + severity.clamp(UNPROVEN_STEP.0, UNPROVEN_STEP.1));
         (proven > 0.0).then(|| (most - load) * weight / self.movers)
     }
 
-    /// The fractions of its load, and of the load that limits have moved there, by which `destination` is overloaded, if it is.
-    pub(super) fn excess(&self, destination: &Locality) -> (f64, f64) {
-        let Some(capacity) = self.capacities.get(destination).filter(|it| it.load() > 0.0) else { return (0.0, 0.0) };
+    /// The fraction of its load by which `destination` is overloaded, if it is.
+    pub(super) fn excess(&self, destination: &Locality) -> f64 {
+        let Some(capacity) = self.capacities.get(destination).filter(|it| it.measured.load > 0.0) else { return 0.0 };
         // Successes collapse in deep overload.
-        let least = Some(self.proven()).filter(|it| *it > 0.0).unwrap_or(f64::INFINITY).min(capacity.load() / 2.0);
-        let excess = (capacity.load() - least.max(P.relief * capacity.served())).max(0.0);
-        (excess / capacity.load(), excess / capacity.displaced().max(excess).max(f64::MIN_POSITIVE))
+        let least =
+            Some(self.proven()).filter(|it| *it > 0.0).unwrap_or(f64::INFINITY).min(capacity.measured.load / 2.0);
+        (1.0 - least.max(RELIEF * capacity.served()) / capacity.measured.load).max(0.0)
     }
 }

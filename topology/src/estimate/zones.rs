@@ -9,19 +9,18 @@ use serde::{Deserialize, Serialize};
 use super::Estimator;
 use super::counts::{Counts, Signal};
 use super::model::{Evidence, PathState};
-use super::parameters::{P, REPORTED};
+use super::parameters::*;
 use super::path::Path;
-use super::stored::pairs;
 use crate::feedback::Mode;
 use crate::flat_map::FlatMap;
 use crate::names::Locality;
 
 /// The strength of a pooled suspicion or verdict. Either moves many services, so it needs more than one service's verdict.
-const STRENGTH: f64 = 2.0 * P.verdict;
+const STRENGTH: f64 = 2.0 * VERDICT;
 /// The most that one service adds to a strength, or takes from it. So no single team's fault moves the others.
 const VOTE: f64 = STRENGTH / 5.0;
 /// The rise in error ratio that the pooled tests look for. Quiet services cannot show a smaller one in time.
-pub(super) const GAP: f64 = 0.1;
+const GAP: f64 = 0.1;
 /// The fraction of its share that a zone gets in its first test.
 const FIRST_TEST: f64 = 0.05;
 
@@ -29,20 +28,19 @@ const FIRST_TEST: f64 = 0.05;
 /// [`Context::zones`](super::Context::zones).
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct Zones {
-    #[serde(with = "pairs")]
     zones: FlatMap<Locality, Zone>,
     stepped: Option<u64>,
 }
 
 /// A zone that is in trouble, or was lately.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(super) struct Zone {
     pub(super) state: PathState,
     pub(super) evidence: Evidence,
-    /// The fraction of its share that it keeps after a verdict.
-    pub(super) kept: f64,
+    /// The fraction of its share that it keeps.
+    kept: f64,
     /// When `state` or `kept` last changed.
-    pub(super) since: Duration,
+    since: Duration,
     /// How long it is then left as it is.
     wait: Duration,
 }
@@ -50,14 +48,16 @@ pub(super) struct Zone {
 /// A path that follows the state of its zone.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Covered {
-    pub(super) state: PathState,
-    pub(super) evidence: Evidence,
+    pub(super) zone: Zone,
     pub(super) since: Duration,
     pub(super) share_before: f64,
-    /// `None` if the service only observes.
-    pub(super) cap: Option<f64>,
-    /// The [`Zone::since`] for which `cap` was set.
-    pub(super) order: Duration,
+    pub(super) is_enforced: bool,
+}
+
+impl Covered {
+    pub(super) fn cap(&self) -> Option<f64> {
+        self.is_enforced.then_some(self.share_before * self.zone.kept)
+    }
 }
 
 /// The evidence of one service about one destination, or the sum over services.
@@ -84,18 +84,18 @@ impl Vote {
 
 /// The strength with which `calls` fail more than those that are `usual`.
 fn unusual(calls: Counts, usual: Counts) -> f64 {
-    let usual = usual.level(Signal::Errors);
+    let usual = usual.errors();
     calls.favors(Signal::Errors, usual, usual + GAP)
 }
 
 /// Whether the path's own recent calls show that it works.
 pub(super) fn is_contradicted(path: &Path, service: Counts, now: Duration) -> bool {
-    unusual(path.history.since(now.saturating_sub(2 * P.persistence)), path.usual(service)) <= -P.decision
+    unusual(path.history.since(now.saturating_sub(2 * PERSISTENCE)), path.usual(service)) <= -DECISION
 }
 
 /// The strength with which failures fall `here` rather than `there`, beyond what the numbers of calls explain.
 fn worse(here: Counts, there: Counts, usual: f64) -> f64 {
-    let (ratio, part) = (1.0 + GAP / usual.max(P.error_gap), here.finished / (here.finished + there.finished));
+    let (ratio, part) = (1.0 + GAP / usual.max(ERROR_GAP), here.finished / (here.finished + there.finished));
     let strength = here.failed * ratio.ln() - (here.failed + there.failed) * (1.0 + (ratio - 1.0) * part).ln();
     if there.finished > 0.0 { strength } else { 0.0 }
 }
@@ -124,7 +124,7 @@ impl Zones {
                 changed = true;
             }
         }
-        self.zones.retain(|_, zone| zone.state != PathState::Healthy || now < zone.since + zone.wait + P.window);
+        self.zones.retain(|_, zone| zone.state != PathState::Healthy || now < zone.since + zone.wait + WINDOW);
         changed
     }
 
@@ -134,7 +134,7 @@ impl Zones {
             for (to, path) in source.paths.iter().filter(|(to, _)| to.zone.is_some()) {
                 let zone = self.zones.get(to);
                 let state = zone.map_or(PathState::Healthy, |zone| zone.state);
-                let horizon = if state == PathState::Healthy { 2 * P.persistence } else { P.window };
+                let horizon = if state == PathState::Healthy { 2 * PERSISTENCE } else { WINDOW };
                 // Earlier reports span the last change of shares.
                 let settled = zone.map_or(Duration::ZERO, |zone| zone.since + REPORTED);
                 let from = settled.max(now.saturating_sub(horizon));
@@ -144,14 +144,14 @@ impl Zones {
                 if let Some(avoided) = &path.avoided {
                     // A service that has just found the fault by itself no longer has calls there.
                     let found = matches!(avoided.evidence, Evidence::Errors { .. }) && avoided.cap() == 0.0;
-                    if !found || now > avoided.since + P.window || state > PathState::Suspect {
+                    if !found || now > avoided.since + WINDOW || state > PathState::Suspect {
                         continue;
                     }
                     (vote.unusual, vote.worse, vote.calls) = (VOTE, VOTE, avoided.bad);
                 } else if state == PathState::Suspect && path.covered.is_some() {
                     let others = source.paths.iter().filter(|(other, path)| *other != to && path.avoided.is_none());
                     vote.other = others.map(|(_, path)| path.history.since(from)).sum();
-                    vote.worse = worse(calls.at_best(), vote.other.at_worst(), usual.level(Signal::Errors));
+                    vote.worse = worse(calls.at_best(), vote.other.at_worst(), usual.errors());
                 }
                 votes.entry(to).or_default().add(&vote, f64::INFINITY);
             }
@@ -161,36 +161,32 @@ impl Zones {
     /// The zone's new state, if it changes.
     fn next(&self, to: &Locality, vote: Vote, now: Duration) -> Option<Zone> {
         let against = |reference| vote.calls.against(reference, Signal::Errors).evidence();
-        let suspect =
-            |wait| Zone { state: PathState::Suspect, evidence: against(vote.usual), kept: 1.0, since: now, wait };
-        let is_alone = self
-            .zones
-            .iter()
-            .all(|(other, zone)| other == to || other.region != to.region || zone.state == PathState::Healthy);
-        let Some(zone) = self.zones.get(to) else { return is_alone.then(|| suspect(P.persistence + REPORTED)) };
+        let (evidence, kept, wait) = (against(vote.usual), 1.0 - LARGEST_TRIAL, PERSISTENCE + REPORTED);
+        let suspect = Zone { state: PathState::Suspect, evidence, kept, since: now, wait };
+        let mut others = self.zones.iter().filter(|(other, _)| *other != to && other.region == to.region);
+        let is_new = vote.unusual >= STRENGTH && others.all(|(_, zone)| zone.state == PathState::Healthy);
+        let Some(zone) = self.zones.get(to) else { return is_new.then_some(suspect) };
         let then = |state, kept, wait| Some(Zone { state, kept, since: now, wait, evidence: zone.evidence });
-        let (waited, overdue) = (now >= zone.since + zone.wait, now >= zone.since + P.window);
+        let (waited, overdue) = (now >= zone.since + zone.wait, now >= zone.since + WINDOW);
         match zone.state {
-            PathState::Suspect if vote.unusual <= -P.decision => then(PathState::Healthy, 1.0, Duration::ZERO),
-            PathState::Suspect if vote.worse <= -P.decision || overdue => then(PathState::Healthy, 1.0, P.patience),
+            PathState::Suspect if vote.unusual <= -DECISION => then(PathState::Healthy, 1.0, Duration::ZERO),
+            PathState::Suspect if vote.worse <= -DECISION || overdue => then(PathState::Healthy, 1.0, PATIENCE),
             PathState::Suspect if waited && vote.worse >= STRENGTH && vote.unusual > 0.0 => {
-                Some(Zone { evidence: against(vote.other), ..then(PathState::Degraded, 0.0, P.window)? })
+                Some(Zone { evidence: against(vote.other), ..then(PathState::Degraded, 0.0, WINDOW)? })
             }
             // The calls that raised the suspicion may include some from before the fault.
             PathState::Suspect if vote.calls.fails_altogether() && !zone.evidence.is_outage() => {
-                Some(Zone { evidence: against(vote.usual), ..zone.clone() })
+                Some(Zone { evidence, ..*zone })
             }
-            PathState::Degraded if waited => then(PathState::Recovering, FIRST_TEST, 3 * P.persistence),
-            PathState::Recovering if vote.unusual >= P.decision => then(PathState::Degraded, 0.0, 2 * P.patience),
-            PathState::Recovering if waited && (vote.unusual <= -P.decision || (overdue && vote.unusual <= 0.0)) => {
-                match zone.kept * P.growth {
+            PathState::Degraded if waited => then(PathState::Recovering, FIRST_TEST, 3 * PERSISTENCE),
+            PathState::Recovering if vote.unusual >= DECISION => then(PathState::Degraded, 0.0, 2 * PATIENCE),
+            PathState::Recovering if waited && (vote.unusual <= -DECISION || (overdue && vote.unusual <= 0.0)) => {
+                match zone.kept * GROWTH {
                     1.0.. => then(PathState::Healthy, 1.0, Duration::ZERO),
                     kept => then(PathState::Recovering, kept, zone.wait),
                 }
             }
-            PathState::Healthy if waited && is_alone && vote.unusual >= STRENGTH => {
-                Some(suspect(P.persistence + REPORTED))
-            }
+            PathState::Healthy if waited && is_new => Some(suspect),
             _ => None,
         }
     }

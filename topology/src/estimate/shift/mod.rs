@@ -8,6 +8,7 @@
 //! * A *sampled* path was as bad as the origins, or is avoided. It keeps a few calls, and becomes a receiver if they do better.
 
 mod roles;
+mod sides;
 mod steps;
 mod streams;
 mod symptom;
@@ -21,37 +22,34 @@ use self::streams::OpenCalls;
 use super::counts::{Comparison, Counts, Signal};
 use super::history::Symptom;
 use super::model::Evidence;
-use super::parameters::P;
+use super::parameters::*;
 use super::path::{Path, PathMap};
 use super::scope::Scope;
-use super::stored::pairs;
 use crate::flat_map::FlatMap;
 use crate::names::Locality;
 
-/// How long the paths in use must have been worse before one that still fails is preferred.
-pub(super) const LASTING: Duration = Duration::from_secs(5);
+/// The calls per second that a trial spares the symptom. That many show a difference in one or two reports.
+const TRIAL_SAMPLE: f64 = 20.0;
 /// The origins' calls that are left in one step.
 const REMAINDER: f64 = 0.1;
-/// The calls per second that keep comparing other regions while most calls fail. Fewer would miss their recovery for long.
+/// The fraction of a source's calls that keep comparing other regions after a tie.
+const FAR_SAMPLE: f64 = 0.003;
+/// The same in calls per second, while most calls fail. Fewer would miss their recovery for long.
 const LEAST_SAMPLE: f64 = 1.0;
 
 /// A running shift.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub(super) struct Shift {
     /// What started it, at the worst that was seen.
     pub(super) symptom: Symptom,
     began: Duration,
     /// Since when each origin has had it.
-    #[serde(with = "pairs")]
     pub(super) origins: FlatMap<Locality, Duration>,
-    #[serde(with = "pairs")]
     pub(super) sampled: FlatMap<Locality, Sampled>,
-    #[serde(with = "pairs")]
     shares_before: FlatMap<Locality, f64>,
     /// The fraction of the source's calls that it moves to the receivers.
     moved: f64,
     /// When the last trial began. Earlier calls had other receivers, or none.
-    #[serde(default)]
     trial_began: Duration,
     /// The steps since then, and the sum of their strengths.
     pub(super) steps: u32,
@@ -79,12 +77,10 @@ pub(super) struct Sampled {
     share: f64,
     /// Whether it gets a trial, because it is avoided and may now be the better one.
     on_trial: bool,
-    /// When its trial made calls queue or showed nothing. It then stays a sample for a while.
-    tried: Option<Duration>,
 }
 
 /// How a shift ends.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq)]
 pub(super) enum End {
     /// All calls have left the origins.
     Left,
@@ -92,10 +88,10 @@ pub(super) enum End {
     Cured,
     /// The symptom came with the calls.
     Followed,
-    /// The open calls did not follow the share.
-    Streams,
     /// Some caller fails more on the receivers.
     Harmful,
+    /// The open calls did not follow the share.
+    Streams,
     /// The origins no longer get calls.
     Void,
 }
@@ -110,59 +106,36 @@ pub(super) struct Field<'a> {
     pub(super) rate: f64,
 }
 
-/// The fraction of `rate` calls per second that shows a symptom of this `excess` in one or two reports.
-pub(super) fn trial_size(rate: f64, excess: f64) -> f64 {
-    (P.trial_sample / (rate * excess.min(1.0))).clamp(P.after_tie.0, P.largest_trial)
-}
-
 impl Shift {
     /// Starts a shift from `origins`, unless there is nothing to compare them with.
     pub(super) fn start(symptom: Symptom, origins: FlatMap<Locality, Duration>, field: &mut Field<'_>) -> Option<Self> {
-        let share = |path: &Path| path.covered.as_ref().map_or(path.share, |it| it.share_before.max(path.share));
-        let mut shift = Self {
-            symptom,
-            began: field.scope.now,
-            sampled: FlatMap::default(),
-            shares_before: field
-                .paths
-                .iter()
-                .map(|(to, path)| (to.clone(), path.share.max(path.cap().unwrap_or(0.0))))
-                .collect(),
-            origins,
-            moved: 0.0,
-            trial_began: field.scope.now,
-            steps: 0,
-            evidence: 0.0,
-            confirmed: false,
-            compared: None,
-            open: OpenCalls::default(),
-            is_partial: false,
-            is_shared: false,
-            queued: false,
-            overloaded: BTreeSet::new(),
-            rate: field.rate,
+        let share = |to, path: &Path| match &path.covered {
+            Some(covered) if origins.contains_key(to) => path.share.max(covered.share_before),
+            _ => path.share.max(path.cap().unwrap_or(0.0)),
         };
-        for to in shift.origins.keys() {
-            shift.shares_before.insert(to.clone(), share(&field.paths[to]));
-        }
+        let shares_before = field.paths.iter().map(|(to, path)| (to.clone(), share(to, path))).collect();
+        let (began, rate) = (field.scope.now, field.rate);
+        let mut shift = Self { symptom, began, origins, shares_before, rate, ..Self::default() };
         // The planner has already moved what it can from a path that is avoided.
         let can_move = shift.origins.keys().any(|to| field.paths[to].avoided.is_none());
         let is_useful = shift.sample_avoided(field) || (can_move && shift.candidates(field).next().is_some());
         is_useful.then(|| {
             shift.follow_symptom(Counts::default(), field);
-            // A path without a share has only the errors that an earlier shift may have brought it.
-            shift.receivers(field).iter().for_each(|to| shift.follow_shared(&field.paths[to]));
+            shift.discount_shared(field);
             shift.begin_trial(field);
             shift
         })
     }
 
-    /// Gives a trial to the avoided paths that it does not compare yet. Returns whether there were any.
+    /// Gives a trial to the avoided paths that it does not compare yet, unless an overload would return. Returns whether
+    /// there were any.
     fn sample_avoided(&mut self, field: &Field<'_>) -> bool {
-        let is_new =
-            |to: &&Locality| !self.involves(to) && field.paths[*to].may_be_sampled(to, &self.symptom, field.scope);
-        let new = Vec::from_iter(field.allowed.iter().filter(is_new));
-        let sample = Sampled { since: field.scope.now, share: 0.0, on_trial: true, tried: None };
+        let new = Vec::from_iter(field.allowed.iter().filter(|to| {
+            let path = &field.paths[*to];
+            let is_limited = path.cap().is_some() && !path.avoided.as_ref().is_some_and(|it| it.overloaded);
+            is_limited && !self.involves(to) && (!path.is_unreachable() || field.scope.answers(to))
+        }));
+        let sample = Sampled { since: field.scope.now, share: 0.0, on_trial: true };
         new.iter().for_each(|to| _ = self.sampled.insert((*to).clone(), sample));
         !new.is_empty()
     }
@@ -200,14 +173,18 @@ impl Shift {
 
     /// Whether it is about slowness that comes and goes. Only a longer comparison can tell then.
     fn recurs(&self, paths: &PathMap, now: Duration) -> bool {
-        let mut bursts = self.origins.keys().filter_map(|to| Some(paths.get(to)?.bursts));
-        self.signal() == Signal::Latency && bursts.any(|it| it.recur(now) && !it.has_lasted(self.began))
+        let recurs = |path: &&Path| path.bursts.recur(now) && !path.bursts.has_lasted(self.began);
+        self.signal() == Signal::Latency && self.origins(paths).iter().any(recurs)
     }
 
-    /// Whether a burst has come again while the receivers clearly did better. Neither streams nor a shared stall do that.
-    pub(super) fn has_recurred(&self, paths: &PathMap, now: Duration) -> bool {
-        self.compared.is_some_and(|it| it.is_worse(P.decision))
-            && self.origins(paths).iter().any(|path| path.bursts.recur(now) && path.bursts.has_begun(self.trial_began))
+    /// Whether the symptom cannot have ended by itself as the calls left: most calls or all callers had errors, or a burst came again while
+    /// the receivers clearly did better.
+    pub(super) fn needs_no_test(&self, paths: &PathMap, now: Duration) -> bool {
+        let has_recurred = |path: &&Path| path.bursts.recur(now) && path.bursts.has_begun(self.trial_began);
+        match self.signal() {
+            Signal::Errors => !self.is_partial || self.symptom.calls.mostly_fail(),
+            _ => self.compared.is_some_and(|it| it.is_worse(DECISION)) && self.origins(paths).iter().any(has_recurred),
+        }
     }
 
     /// Whether the symptom is more than a burst.
@@ -240,19 +217,14 @@ impl Shift {
         self.origins.keys().map(|to| &*paths[to]).collect()
     }
 
-    /// The paths that may be receivers, nearest first. A burst or a quota stays in the region, and distance can cost more
-    /// time than slowness does.
+    /// The paths that may be receivers, nearest first. A burst or a quota stays in the region.
     fn candidates<'a>(&'a self, field: &'a Field<'_>) -> impl Iterator<Item = &'a Locality> + Clone {
-        let trips = self.origins.keys().map(|to| field.scope.round_trip(to));
-        let slowness = self.symptom.comparison.level + trips.fold(0.0, f64::max);
         let is_serious = self.has_lasted(field.scope.now) || self.symptom.calls.mostly_fail();
         let may_leave = (is_serious && !self.is_partial)
             || self.symptom.calls.fails_altogether()
             || self.origins.keys().any(|to| !field.scope.is_in_region(to));
-        field.allowed.iter().filter(move |to| may_leave || field.scope.is_in_region(to)).filter(move |to| {
-            let is_near = self.signal() == Signal::Errors || P.latency_ratio * field.scope.round_trip(to) < slowness;
-            is_near && !self.involves(to) && field.paths[*to].cap().is_none()
-        })
+        let free = field.allowed.iter().filter(|to| !self.involves(to) && field.paths[*to].cap().is_none());
+        free.filter(move |to| may_leave || field.scope.is_in_region(to))
     }
 
     /// The candidates that have calls.
@@ -265,17 +237,21 @@ impl Shift {
         if self.signal() == Signal::Errors { self.symptom.comparison.excess() } else { 0.0 }
     }
 
+    /// The fraction of the origins' calls that shows the symptom in one or two reports.
+    fn trial_size(&self, rate: f64) -> f64 {
+        (TRIAL_SAMPLE / (self.whole() * rate * self.symptom.comparison.excess().min(1.0))).clamp(SAMPLE, LARGEST_TRIAL)
+    }
+
     /// Takes the receivers back to a trial, because they or the origins have changed.
     pub(super) fn begin_trial(&mut self, field: &mut Field<'_>) {
-        let (scope, whole) = (field.scope, self.whole());
-        let size = whole * trial_size(whole * field.rate, self.symptom.comparison.excess());
+        let (scope, whole, severity) = (field.scope, self.whole(), self.severity());
         let nearest = self.candidates(field).next().map(|nearest| {
             let tier = self.candidates(field).filter(|to| scope.is_in_region(to) == scope.is_in_region(nearest));
-            let room = tier.map(|to| scope.room(to, self.severity()).map_or(1.0, |room| room / field.rate));
+            let room = tier.map(|to| scope.room(to, severity).map_or(1.0, |it| it / field.rate));
             // A farther tier is less likely to help, and costs more.
             let is_far = self.origins.keys().any(|to| scope.is_in_region(to)) && !scope.is_in_region(nearest);
-            let part = if is_far && self.signal() == Signal::Errors { 1.5 * self.severity() } else { 0.5 };
-            (size * if is_far { part.min(1.0) } else { 1.0 }).min(room.sum()).max(whole * P.after_tie.0)
+            let part = if self.signal() == Signal::Errors { (1.5 * severity).min(1.0) } else { 0.5 };
+            (whole * self.trial_size(field.rate) * if is_far { part } else { 1.0 }).min(room.sum()).max(whole * SAMPLE)
         });
         (self.moved, self.steps, self.evidence) = (nearest.unwrap_or_default(), 0, 0.0);
         self.trial_began = scope.now;
@@ -286,13 +262,13 @@ impl Shift {
     /// Sets the shares of the sampled paths, of which the nearest get their trials first, and measures anew.
     fn resample(&mut self, field: &mut Field<'_>) {
         let (scope, whole) = (field.scope, self.whole());
-        let size = 0.4 * trial_size(whole * field.rate, self.symptom.comparison.excess());
+        let size = 0.4 * self.trial_size(field.rate);
         let on_trial = field.allowed.iter().filter(|to| self.sampled.get(*to).is_some_and(|it| it.on_trial));
-        let first = Vec::from_iter(on_trial.take((P.largest_trial / size) as usize));
+        let first = Vec::from_iter(on_trial.take((LARGEST_TRIAL / size) as usize));
         let least = if self.symptom.calls.mostly_fail() { LEAST_SAMPLE } else { 0.0 };
-        let outside = (least / field.rate).clamp(P.after_tie.1, P.after_tie.0);
+        let outside = (least / field.rate).clamp(FAR_SAMPLE, SAMPLE);
         let inside = self.sampled.keys().filter(|to| scope.is_in_region(to)).count() as f64;
-        let small = [outside / (self.sampled.len() as f64 - inside), P.after_tie.0 / inside];
+        let small = [outside / (self.sampled.len() as f64 - inside), SAMPLE / inside];
         for (to, sampled) in self.sampled.iter_mut() {
             let small = small[usize::from(scope.is_in_region(to))];
             sampled.share = whole * if first.contains(&to) { size.max(small) } else { small };

@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use super::{Field, LASTING, REMAINDER, Sampled, Shift};
+use super::sides::lead;
+use super::{Field, REMAINDER, Sampled, Shift};
 use crate::estimate::counts::{Comparison, Counts, Signal};
-use crate::estimate::parameters::{P, REPORTED};
+use crate::estimate::parameters::*;
 use crate::estimate::path::{Path, PathMap};
-use crate::estimate::recovery::WORST_GAP;
-use crate::estimate::sides::{is_paying, lead, spares_a_caller};
 use crate::names::Locality;
 
 impl Shift {
@@ -17,47 +16,38 @@ impl Shift {
         self.sampled.retain(|to, _| field.allowed.contains(to));
         self.origins.retain(|to, _| !field.paths[to].is_unreachable());
         // The planner returns calls that can go nowhere else, and its plan without faults may have changed.
-        let has_changed = |(to, path): &(&Locality, &Path)| {
-            let cap = self.cap(to, field.paths).or(path.cap()).unwrap_or(1.0);
-            let most = if self.origins.contains_key(to) { self.share_before(to) } else { cap };
-            let has_lost = self.origins.contains_key(to) && path.share > 0.0 && path.share < cap - REMAINDER;
-            (path.share > most + REMAINDER || has_lost) && now >= path.run.since + REPORTED && !path.is_unreachable()
-        };
-        let changed = field.paths.iter().map(|(to, path)| (to, &**path)).filter(has_changed);
-        let changed = changed.filter_map(|(to, path)| Some((to.clone(), path.suspect?)));
-        for (to, suspect) in Vec::from_iter(changed) {
+        let changed = field.paths.iter().filter_map(|(to, path)| {
+            let (cap, is_origin) = (self.cap(to, field.paths).or(path.cap())?, self.origins.contains_key(to));
+            let has_gained = path.share > REMAINDER + if is_origin { self.share_before(to) } else { cap };
+            let has_lost = is_origin && path.share > 0.0 && path.share < cap - REMAINDER;
+            let is_settled = now >= path.settled + REPORTED && !path.is_unreachable();
+            Some((to.clone(), path.suspect.filter(|_| is_settled && (has_gained || has_lost))?.since))
+        });
+        for (to, since) in Vec::from_iter(changed) {
             self.sampled.remove(&to);
             self.shares_before.insert(to.clone(), field.paths[&to].share);
-            self.origins.insert(to, suspect.since);
+            self.origins.insert(to, since);
             self.begin_trial(field);
         }
-        let is_called = |path: &Path| match path.share > 0.0 {
+        self.origins.retain(|to, _| match &*field.paths[to] {
             // The Rust client leaves a failing locality by itself.
-            true => now < path.run.since + 2 * LASTING || path.rate(now) > 0.01,
+            path if path.share > 0.0 => path.rate(now) > 0.01,
             // The planner moves the calls that it forces on avoided paths whenever a limit changes.
-            false => path.avoided.is_some() && now < path.run.since + 2 * REPORTED,
-        };
-        let has_left = self.has_left(field.paths);
-        self.origins.retain(|to, _| has_left || is_called(&field.paths[to]));
-    }
-
-    /// Whether paths whose limits have risen take all the calls of origins that fail.
-    pub(super) fn has_left(&self, paths: &PathMap) -> bool {
-        self.kept(paths) == 0.0 && (self.signal() == Signal::Errors || self.symptom.calls.mostly_fail())
+            path => path.avoided.is_some() && now < path.settled + 2 * REPORTED,
+        });
     }
 
     /// Whether the receiver `to` has the symptom too. The receivers in one region pool their calls, except those with a
     /// worse fault of their own.
     pub(super) fn is_as_bad(&self, to: &Locality, here: Counts, receivers: &[Locality], paths: &PathMap) -> bool {
-        let (signal, own) = (self.signal(), paths[to].run.calls);
+        let (signal, own) = (self.signal(), paths[to].run);
         let is_bad = |calls: Counts| {
             let (here, calls) = (here.at_best(), calls.at_worst());
-            self.resembles(here, calls) >= P.decision && !here.against(calls, signal).is_worse(P.hint / 2.0)
+            self.resembles(here, calls) >= DECISION && !here.against(calls, signal).is_worse(HINT / 2.0)
         };
-        let region = receivers.iter().filter(|other| other.region == to.region).map(|other| paths[other].run.calls);
-        let region = region.filter(|calls| here.mostly_fail() || calls.level(Signal::Errors) < P.total_failure);
-        (is_bad(own) || (self.resembles(here, own) > -P.hint && is_bad(region.sum())))
-            && !(signal == Signal::Errors && spares_a_caller(&self.origins(paths), &paths[to]))
+        let region = receivers.iter().filter(|other| other.region == to.region).map(|other| paths[other].run);
+        let region = region.filter(|calls| here.mostly_fail() || calls.errors() < TOTAL_FAILURE);
+        is_bad(own) || (self.resembles(here, own) > -HINT && is_bad(region.sum()))
     }
 
     /// The strength with which `calls` are like those `here`, rather than as usual.
@@ -70,26 +60,22 @@ impl Shift {
     /// Whether a sampled path seems to do better than the origins, although its calls are too few to tell.
     pub(in crate::estimate) fn has_lead(&self, paths: &PathMap, now: Duration) -> bool {
         let origins = self.origins(paths);
-        self.sampled.keys().any(|to| lead(&origins, &paths[to], self.signal(), now) >= P.hint / 2.0)
+        self.sampled.keys().any(|to| lead(&origins, &paths[to], self.signal(), now) >= HINT / 2.0)
     }
 
     /// Whether the origin `to` has lacked the others' errors since the trial began. One step is too short to show that.
     pub(in crate::estimate) fn is_spared(&self, to: &Locality, paths: &PathMap) -> bool {
-        let calls = |to: &Locality| paths[to].history.since(self.trial_began);
-        let others: Counts = self.origins.keys().filter(|it| *it != to).map(calls).sum();
-        self.signal() == Signal::Errors
-            && self.symptom.shows_up_to(WORST_GAP, calls(to)) < 0.0
-            && others.at_best().against(calls(to).at_worst(), Signal::Errors).is_worse(P.decision)
+        let strength = self.symptom.shows_up_to(WORST_GAP, paths[to].history.since(self.trial_began));
+        self.signal() == Signal::Errors && self.origins.len() > 1 && strength < 0.0
     }
 
     /// Caps a receiver that is as bad as the origins.
-    pub(super) fn add(&mut self, to: &Locality, waits: bool, field: &Field<'_>) {
+    pub(super) fn add(&mut self, to: &Locality, field: &Field<'_>) {
         let since = field.paths[to].suspect.map_or(field.scope.now, |suspect| suspect.since);
         if self.share_before(to) > 0.0 {
             self.origins.insert(to.clone(), since);
         } else {
-            let tried = waits.then_some(field.scope.now);
-            self.sampled.insert(to.clone(), Sampled { since, share: 0.0, on_trial: false, tried });
+            self.sampled.insert(to.clone(), Sampled { since, share: 0.0, on_trial: false });
         }
     }
 
@@ -100,76 +86,65 @@ impl Shift {
             let others = Vec::from_iter(self.origins.keys().filter(|it| *it != to).map(|it| &*field.paths[it]));
             lead(&others, &field.paths[to], signal, now)
         };
-        let origins = self.origins.keys().filter(|to| field.paths[*to].cap().is_none() && lead(to) >= 2.0 * P.decision);
-        let wait = if here.mostly_fail() { LASTING } else { P.window };
-        let samples = self.sampled.iter().filter(|(_, it)| !it.on_trial && it.tried.is_none_or(|at| now >= at + wait));
-        // Reports catch few of a sample's slow calls, and another trial in the region costs little.
-        let is_cheap = |to: &Locality| signal == Signal::Latency && field.scope.is_in_region(to);
-        let samples = samples.filter(|(to, _)| lead(to) >= if is_cheap(to) { P.verdict / 2.0 } else { P.decision });
-        let better = Vec::from_iter(origins.chain(samples.map(|(to, _)| to)).cloned());
-        let on_trial = self.sampled.iter().filter(|(_, it)| it.on_trial);
-        let decided =
-            Vec::from_iter(on_trial.filter_map(|(to, _)| Some((to.clone(), self.may_return(to, here, field)?))));
-        let involved = self.origins.len() + self.sampled.len();
-        for to in &better {
-            self.follow_shared(&field.paths[to]);
-            match self.sampled.get_mut(to).filter(|_| field.paths[to].cap().is_some()) {
-                Some(sampled) => sampled.on_trial = true,
-                None => drop((self.origins.remove(to), self.sampled.remove(to))),
-            }
-        }
-        for (to, may_return) in &decided {
-            self.sampled.get_mut(to).into_iter().for_each(|sampled| sampled.on_trial = false);
-            if let Some(path) = field.paths.get_mut(to).filter(|_| *may_return) {
-                // Without its limit, it might get all the calls that other paths have lost.
-                let room = field.scope.room(to, 1.0).map(|room| path.share + room / field.rate);
-                match path.avoided.as_mut().zip(room).filter(|(_, room)| *room < 1.0) {
-                    Some((avoided, room)) => {
-                        avoided.hold(room);
-                        avoided.due = now;
-                    }
-                    None => path.release(now),
+        // Reports catch few of a sample's slow calls.
+        let needed = if signal == Signal::Latency { VERDICT / 2.0 } else { DECISION };
+        let is_better = |to: &Locality| match self.sampled.get(to) {
+            Some(sampled) if sampled.on_trial => self.may_return(to, here, field),
+            Some(_) => (lead(to) >= needed).then_some(true),
+            None => (lead(to) >= 2.0 * DECISION).then_some(true),
+        };
+        let capped = self.origins.keys().chain(self.sampled.keys());
+        let (decided, mut is_freed) =
+            (Vec::from_iter(capped.filter_map(|to| Some((to.clone(), is_better(to)?)))), false);
+        for (to, is_better) in &decided {
+            match self.sampled.get_mut(to).zip(field.paths.get_mut(to).filter(|path| path.cap().is_some())) {
+                Some((sampled, _)) if !(sampled.on_trial && *is_better) => {
+                    sampled.on_trial = *is_better;
+                    continue;
                 }
-                self.sampled.remove(to);
+                // Without its limit, it might get all the calls that other paths have lost.
+                Some((_, path)) => {
+                    let room = field.scope.room(to, 1.0).map(|room| path.share + room / field.rate);
+                    match path.avoided.as_mut().zip(room.filter(|room| *room < 1.0)) {
+                        Some((avoided, room)) => {
+                            avoided.hold(room);
+                            avoided.due = now;
+                        }
+                        None => path.release(now),
+                    }
+                }
+                None => {}
             }
+            is_freed |= self.origins.remove(to).is_some() || self.sampled.remove(to).is_some();
         }
-        let has_changed = !better.is_empty() || !decided.is_empty();
-        if self.origins.len() + self.sampled.len() < involved {
+        if is_freed {
             self.begin_trial(field);
-        } else if has_changed {
+        } else if !decided.is_empty() {
             self.resample(field);
         }
-        has_changed
+        !decided.is_empty()
     }
 
     /// Whether the avoided path to `to` does at least as well as the origins do `here`, once its trial shows that.
     fn may_return(&self, to: &Locality, here: Counts, field: &Field<'_>) -> Option<bool> {
         let path = &*field.paths[to];
-        let (own, now) = (path.run.calls, field.scope.now);
-        let (signal, usual, left_at) = path
-            .fault()
-            .filter(|(signal, ..)| *signal == Signal::Errors || self.signal() == *signal)
-            .unwrap_or((Signal::Errors, here.level(Signal::Errors), 0.0));
+        // Its slowness does not matter while the origins fail.
+        let fault = path.fault().filter(|(signal, ..)| *signal == Signal::Errors || *signal == self.signal());
+        let (own, (signal, usual, left_at)) = (path.run, fault.unwrap_or_default());
         let level = here.level(signal);
         let worse = match signal {
             Signal::Errors => (2.0 * level / (1.0 + level)).max(level + 0.05),
-            Signal::Latency => P.latency_ratio * level,
+            Signal::Latency => LATENCY_RATIO * level,
         };
         let strength = own.at_worst().favors(signal, level, worse.max(usual + 0.7 * (left_at - usual)));
-        let is_better = here.at_best().against(own.at_worst(), signal).is_worse(P.verdict);
-        let still = if signal == Signal::Errors { left_at.min(usual + WORST_GAP) } else { left_at };
-        let is_healed = left_at == 0.0 || own.favors(signal, usual, still) <= -P.verdict;
-        let spares = own.level(Signal::Errors) < 0.5 && is_paying(&self.origins(field.paths), &[path]);
-        if !self.is_tied() && own.mostly_fail() {
-            return Some(false);
-        }
-        if is_better || spares || strength <= -P.decision {
-            return (is_healed || self.has_lasted(now)).then_some(true);
+        if strength <= -DECISION {
+            let is_healed = fault.is_none() || own.favors(signal, usual, left_at.min(usual + WORST_GAP)) <= -VERDICT;
+            return (is_healed || self.has_lasted(field.scope.now)).then_some(true);
         }
         // A tie goes to the plan without faults.
-        let is_tie = self.resembles(here, own) >= P.decision && !here.against(own, signal).is_worse(P.hint / 2.0);
+        let is_tie = self.resembles(here, own) >= DECISION && !here.against(own, self.signal()).is_worse(HINT / 2.0);
         let is_pointless = is_tie && (path.share_without_limits == 0.0 || here.fails_altogether());
-        let is_worse = strength >= P.decision || own.at_best().against(here, signal).is_worse(P.hint);
-        (is_pointless || is_worse || now >= path.run.since + P.window).then_some(false)
+        let is_worse = strength >= DECISION || own.at_best().against(here, signal).is_worse(HINT);
+        (is_pointless || is_worse).then_some(false)
     }
 }

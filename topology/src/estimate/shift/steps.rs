@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use super::{End, Field, LASTING, REMAINDER, Shift};
+use super::sides::{is_partial, is_paying, sides};
+use super::{End, Field, REMAINDER, Shift};
 use crate::estimate::counts::{Counts, Signal};
-use crate::estimate::parameters::P;
+use crate::estimate::parameters::*;
 use crate::estimate::path::Path;
-use crate::estimate::sides::{is_partial, is_paying, sides};
 use crate::names::Locality;
 
 impl Shift {
@@ -17,7 +17,8 @@ impl Shift {
         if self.origins.is_empty() {
             return Some(End::Void);
         }
-        if self.has_left(field.paths) {
+        // Paths whose limits have risen may take all of their calls.
+        if self.kept(field.paths) == 0.0 {
             return Some(End::Left);
         }
         self.renew_ties(field);
@@ -33,18 +34,18 @@ impl Shift {
         }
         let receivers = self.receivers(field);
         let (here, there) = sides(&origins, &Vec::from_iter(receivers.iter().map(|to| &*field.paths[to])));
-        let latest: Counts = origins.iter().map(|path| path.callers.latest(now)).sum();
+        let latest: Counts = origins.iter().map(|path| path.latest(now)).sum();
         // An overload that has only moved to the receivers is not cured.
-        let received: Counts = receivers.iter().map(|to| field.paths[to].callers.latest(now)).sum();
-        let has_moved = self.queued && self.symptom.shows_in(received) >= P.decision;
-        let is_cured = !has_moved && self.is_cured(here, latest, field);
+        let received: Counts = receivers.iter().map(|to| field.paths[to].latest(now)).sum();
+        let is_cured =
+            !(self.queued && self.symptom.shows_in(received) >= DECISION) && self.is_cured(here, latest, field);
         // A faint symptom, or a quiet source, may never tell.
-        let measured = now.saturating_sub(origins[0].run.since);
+        let measured = now.saturating_sub(origins[0].settled);
         let spared = Counts::at(self.signal(), self.symptom.comparison.reference, there.issued);
-        let would_show = self.resembles(here, spared) <= -2.0 * P.decision;
-        let is_tie = (would_show || self.steps > 0) && !here.against(there, self.signal()).is_worse(P.hint / 2.0);
+        let would_show = self.steps > 0 || self.resembles(here, spared) <= -2.0 * DECISION;
+        let is_tie = would_show && !here.against(there, self.signal()).is_worse(HINT / 2.0);
         let periods = 3 - u32::from(is_tie) - u32::from(self.steps > 0 && self.signal() == Signal::Errors);
-        let is_overdue = measured >= if there.issued < P.suspicion { P.patience } else { LASTING * periods };
+        let is_overdue = measured >= if there.issued < SUSPICION { PATIENCE } else { LASTING * periods };
         if self.follow_symptom(here, field) {
             return None;
         }
@@ -58,7 +59,6 @@ impl Shift {
                 return Some(End::Streams);
             }
         }
-        let is_current = self.symptom.shows_in(latest) > 0.0;
         if self.signal() == Signal::Errors {
             // The first reports at new shares may be too few to show it again.
             self.is_partial = is_partial(&self.origins(field.paths), &self.symptom)
@@ -69,31 +69,26 @@ impl Shift {
             (self.queued, self.overloaded) = (false, BTreeSet::new());
         }
         if self.is_shared {
-            receivers.iter().for_each(|to| self.follow_shared(&field.paths[to]));
+            self.discount_shared(field);
         }
         let is_strained =
             |to: &Locality| field.scope.is_beyond_proof(to) && field.scope.falls_behind(to, &field.paths[to]);
         let is_as_bad = |to: &Locality| is_strained(to) || self.is_as_bad(to, here, &receivers, field.paths);
-        // Nothing is known of a candidate without calls, except that the planner gives it none.
-        let tried = self.candidates(field).filter(|to| receivers.contains(to) || (is_overdue && receivers.is_empty()));
-        let as_bad = tried.filter(|to| is_overdue || is_as_bad(to));
-        let as_bad = Vec::from_iter(as_bad.map(|to| (to.clone(), is_overdue || is_strained(to) || self.steps > 0)));
-        let has_spread = self.steps > 0 && !self.is_shared && !receivers.is_empty() && as_bad.len() >= receivers.len();
-        if has_spread && !self.origins.keys().chain(&receivers).any(|to| field.scope.falls_behind(to, &field.paths[to]))
-        {
-            return Some(End::Followed);
-        }
+        let as_bad = Vec::from_iter(receivers.iter().filter(|to| is_overdue || is_as_bad(to)));
         if !as_bad.is_empty() {
-            self.is_shared |= self.steps == 0 && as_bad.iter().any(|(_, waits)| !waits);
-            as_bad.into_iter().for_each(|(to, waits)| self.add(&to, waits, field));
+            if self.steps > 0 && !self.is_shared && as_bad.len() == receivers.len() {
+                return Some(End::Followed);
+            }
+            self.is_shared |= self.steps == 0 && !is_overdue && !as_bad.iter().all(|to| is_strained(to));
+            as_bad.into_iter().for_each(|to| self.add(to, field));
             self.begin_trial(field);
             return None;
         }
         // Few slow calls may be in progress at a small share.
-        let goes_on = is_current || recurs || (self.signal() == Signal::Latency && self.steps > 0);
+        let goes_on =
+            recurs || self.symptom.shows_in(latest) > 0.0 || (self.signal() == Signal::Latency && self.steps > 0);
         // A nearer path that may have healed would start the trial again.
-        let is_urgent =
-            here.mostly_fail() && here.at_best().against(there.at_worst(), Signal::Errors).is_worse(P.verdict);
+        let is_urgent = here.after_move(there, Signal::Errors).is_worse(VERDICT);
         if !goes_on || (!is_urgent && self.compare_capped(here, field)) || receivers.is_empty() {
             return None;
         }
@@ -104,7 +99,7 @@ impl Shift {
     fn compare(&mut self, here: Counts, there: Counts, receivers: &[Locality], field: &mut Field<'_>) -> Option<End> {
         let (signal, now, origins) = (self.signal(), field.scope.now, self.origins(field.paths));
         let others = Vec::from_iter(receivers.iter().map(|to| &*field.paths[to]));
-        if here.level(Signal::Errors) < 0.5 && is_paying(&others, &origins) {
+        if here.errors() < 0.5 && is_paying(&others, &origins) {
             return Some(End::Harmful);
         }
         let (kept, whole) = (self.kept(field.paths), self.whole());
@@ -112,26 +107,22 @@ impl Shift {
         let is_pooled = self.recurs(field.paths, now) && self.steps > 0;
         let all = |paths: &[&Path]| paths.iter().map(|path| path.history.since(self.trial_began)).sum();
         let (here, there) = if is_pooled { (all(&origins), all(&others)) } else { (here, there) };
-        let compared = here.at_best().against(there.at_worst(), signal);
-        let needed = if self.evidence < 2.0 * P.verdict { P.hint } else { P.hint / 2.0 };
+        let compared = here.after_move(there, signal);
+        let needed = if self.evidence < 2.0 * VERDICT { HINT } else { HINT / 2.0 };
         // Errors that fall with the share may be a quota, which the receivers are about to reach.
-        let has_shrunk = self.steps > 0 && self.symptom.calls.against(here, signal).is_worse(P.decision);
+        let has_shrunk = self.symptom.calls.against(here, signal).is_worse(DECISION);
         let is_spared =
-            self.resembles(here, there.at_worst()) <= -if signal == Signal::Errors { 1.5 * P.hint } else { P.hint };
-        // The planner keeps calls where they are if the receivers are at their configured capacity.
-        let is_followed = origins.iter().map(|path| path.share).sum::<f64>() <= kept * whole + P.after_tie.0 / 2.0;
-        let is_better = compared.is_worse(if is_spared && !has_shrunk { needed } else { P.verdict });
+            self.resembles(here, there.at_worst()) <= -HINT * if signal == Signal::Errors { 1.5 } else { 1.0 };
+        let is_better = compared.is_worse(if is_spared && !has_shrunk { needed } else { VERDICT });
         let is_clear = match signal {
             // Streams that pile up on the receivers make them look less slow, but not fast.
             Signal::Latency if !is_better && (is_pooled || !self.overloaded.is_empty()) => false,
-            Signal::Latency => is_spared && (is_pooled || !(self.steps > 0 && kept < 0.55 && self.open.are_in_doubt())),
-            Signal::Errors => is_better && (self.steps == 0 || self.evidence + compared.strength >= P.verdict),
+            Signal::Latency => is_spared && !(kept < 0.55 && self.open.are_in_doubt()),
+            Signal::Errors => is_better && (self.steps == 0 || self.evidence + compared.strength >= VERDICT),
         };
         // A receiver that begins to queue has no room for more.
-        let is_full = |to: &Locality| {
-            field.scope.is_beyond_proof(to) && field.scope.are_queued(to, field.paths[to].callers.latest(now))
-        };
-        if !is_clear || (self.steps > 0 && here.level(Signal::Errors) < 0.5 && receivers.iter().any(is_full)) {
+        let is_full = |to| field.scope.is_beyond_proof(to) && field.scope.are_queued(to, field.paths[to].latest(now));
+        if !is_clear || (here.errors() < 0.5 && receivers.iter().any(is_full)) {
             return None;
         }
         // Leaving an overloaded origin entirely would only move the overload, even if every call fails in its queue.
@@ -139,30 +130,33 @@ impl Shift {
             |to| field.scope.is_unproven(to) && (!here.fails_altogether() || field.scope.has_collapsed(to, here));
         let is_overload = signal == Signal::Errors && self.overloaded.iter().any(is_over);
         // A long queue fails calls until it has drained.
-        if !is_overload && !self.overloaded.is_empty() && self.has_helped() && now < origins[0].run.since + LASTING {
+        if !is_overload && !self.overloaded.is_empty() && self.has_helped() && now < origins[0].settled + LASTING {
             return None;
         }
-        let is_total = here.fails_altogether() && compared.is_worse(P.verdict);
         // At half of the calls, it shows whether the symptom follows them.
-        let is_tested = self.steps > 0 || is_total;
+        let is_tested = self.steps > 0 || (here.fails_altogether() && compared.is_worse(VERDICT));
         let mut step = whole * if is_tested { kept } else { kept - 0.5 };
         if is_overload {
-            let excess: f64 = self.origins.keys().map(|to| field.paths[to].share * field.scope.excess(to).0).sum();
+            let excess: f64 = self.origins.keys().map(|to| field.paths[to].share * field.scope.excess(to)).sum();
             step = excess.max(whole * kept / 4.0).min(whole * kept * (1.0 - REMAINDER));
         }
-        if here.level(Signal::Errors) < 0.5 {
+        if here.errors() < 0.5 {
             step = step.min(self.room(receivers, field));
         }
         (self.steps, self.evidence) = (self.steps + 1, self.evidence + compared.strength.max(0.0));
         (self.moved, self.compared) = (self.moved + step.max(0.0), Some(compared));
         self.confirmed |= signal == Signal::Errors && kept < 0.505;
-        let is_last = kept - step.max(0.0) / whole < if is_overload { P.after_tie.0 } else { REMAINDER };
-        if is_last || (!is_followed && self.steps > 1) {
-            let all: Counts = origins.iter().map(|path| path.history.last(usize::MAX)).sum();
-            self.symptom.comparison.level =
-                if signal == Signal::Latency { all.level(signal) } else { self.symptom.comparison.level };
-            let matters = self.symptom.comparison.is_worse(0.0);
-            return Some(if matters || signal == Signal::Errors { End::Left } else { End::Streams });
+        if kept - step.max(0.0) / whole < if is_overload { SAMPLE } else { REMAINDER } {
+            if signal == Signal::Latency {
+                self.symptom.comparison.level =
+                    origins.iter().map(|it| it.history.last(usize::MAX)).sum::<Counts>().latency();
+            }
+            // Over all of that time, the calls may not have been slow at all.
+            return Some(if signal == Signal::Errors || self.symptom.comparison.is_worse(0.0) {
+                End::Left
+            } else {
+                End::Streams
+            });
         }
         self.resample(field);
         None

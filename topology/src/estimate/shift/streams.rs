@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Field, LASTING, Shift};
+use super::{Field, Shift};
 use crate::estimate::STEP;
 use crate::estimate::counts::{Counts, Signal};
-use crate::estimate::parameters::{P, REPORTED};
+use crate::estimate::parameters::*;
 
 /// The variance of the calls in progress on any path: a stream or a call comes or goes every few reports.
 const LEAST_NOISE: f64 = 0.4;
@@ -38,7 +38,6 @@ impl Level {
 
 /// The origins' calls in progress.
 #[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize)]
-#[serde(default)]
 pub(super) struct OpenCalls {
     /// When they were first and last counted.
     began: Duration,
@@ -66,7 +65,7 @@ impl OpenCalls {
     /// The longer a shift goes on, the more it must have shown. A trial alone needs time, because evenly paced calls are steady too.
     pub(super) fn are_streams(&self, has_stepped: bool) -> bool {
         let spent = self.counted.saturating_sub(self.began).div_duration_f64(DECIDED_WITHIN);
-        self.strength <= (P.verdict * (spent - 1.0)).min(P.hint)
+        self.strength <= (VERDICT * (spent - 1.0)).min(HINT)
             && (has_stepped || self.counted >= self.began + 2 * LASTING)
     }
 
@@ -79,7 +78,7 @@ impl OpenCalls {
             (self.streams, strength) = (Level { mean: open, variance: noise }, strength.min(0.0));
         }
         // Another event may distort any one report.
-        self.strength = (self.strength + strength.clamp(-P.decision, P.verdict / 2.0)).min(P.decision);
+        self.strength = (self.strength + strength.clamp(-DECISION, VERDICT / 2.0)).min(DECISION);
     }
 }
 
@@ -92,9 +91,9 @@ impl Shift {
             return;
         }
         let before: Counts = origins.iter().map(|it| it.usual(Counts::default())).sum();
-        let latest: Counts = origins.iter().map(|it| it.callers.latest(now)).sum();
+        let latest: Counts = origins.iter().map(|it| it.latest(now)).sum();
         // Calls of the usual latency leave with the share in either case.
-        let latency = before.duration().min(3.0 * before.level(Signal::Latency)).min((there.open + 1.0) / there.issued);
+        let latency = before.duration().min(3.0 * before.latency()).min((there.open + 1.0) / there.issued);
         let fast = latency * field.rate * whole;
         let (open, noise) = (latest.open + (1.0 - kept) * fast, LEAST_NOISE + kept * fast);
         if self.open.whole == whole && now <= self.open.counted + LASTING {

@@ -11,14 +11,14 @@ use serde::{Deserialize, Serialize};
 
 use self::shifts::Relapse;
 use super::capacity::Inflow;
-use super::counts::{Counts, Signal};
-use super::model::{ClientKind, PathState, PathStatus, Sample};
-use super::parameters::{P, REPORTED};
+use super::counts::Counts;
+use super::model::PathState::{Degraded, Suspect};
+use super::model::{ClientKind, PathStatus, Sample};
+use super::parameters::*;
 use super::path::PathMap;
 use super::recovery::{Avoided, Recovery};
 use super::scope::Scope;
 use super::shift::Shift;
-use super::stored::{Stored, is_default, pairs};
 use crate::feedback::{Limit, Mode, Modes};
 use crate::names::Locality;
 use crate::plan::PlannedLocality;
@@ -30,29 +30,21 @@ const STARTING: Duration = Duration::from_secs(10);
 
 /// Everything known about the paths from one source locality.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(super) struct Paths {
     /// Unused standbys are listed only while some path is in trouble.
-    #[serde(with = "pairs")]
     pub(super) paths: PathMap,
     /// When it last had a subscriber.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub(super) seen: Duration,
-    #[serde(default, skip_serializing_if = "is_default")]
     evaluated: Duration,
-    #[serde(default, skip_serializing_if = "is_default")]
     pub(super) shift: Option<Box<Shift>>,
-    #[serde(default, skip_serializing_if = "is_default")]
     relapse: Option<Box<Relapse>>,
     /// Whether calls may leave for regions that are no failover targets.
-    #[serde(default, skip_serializing_if = "is_default")]
-    region_fails: bool,
+    pub(super) region_fails: bool,
     /// Calls per second.
-    #[serde(default, skip_serializing_if = "is_default")]
     rate: f64,
-    #[serde(default, skip_serializing_if = "is_default")]
     silent: bool,
     /// When it was read back.
-    #[serde(default, skip_serializing_if = "is_default")]
     resumed: Option<Duration>,
 }
 
@@ -64,28 +56,18 @@ pub(super) struct Findings {
     pub(super) relieved: BTreeSet<Locality>,
 }
 
-impl Stored for Paths {
-    fn stored(&self) -> Self {
-        Self {
-            paths: self.paths.iter().map(|(to, path)| (to.clone(), Box::new(path.stored()))).collect(),
-            region_fails: self.region_fails,
-            ..Self::default()
-        }
-    }
-}
-
 impl Paths {
     pub(super) fn step(&mut self, scope: &Scope<'_>, findings: &mut Findings) {
         self.seen = scope.now;
-        let quiet =
-            !scope.source.silent && self.is_quiet(scope.now) && scope.context.zones.is_none_or(|it| it.is_quiet());
-        if quiet && scope.now < self.evaluated + REPORTED && self.has_shares(scope) {
+        let is_calm = !scope.source.silent && scope.context.zones.is_none_or(|it| it.is_quiet());
+        let has_share = |it: &PlannedLocality| self.paths.get(&it.locality).is_some_and(|path| path.share == it.share);
+        if is_calm && scope.now < self.evaluated + REPORTED && self.is_quiet(scope.now) && scope.used().all(has_share) {
             return;
         }
         let elapsed = scope.now.saturating_sub(std::mem::replace(&mut self.evaluated, scope.now));
         self.follow_plan(scope);
         self.absorb(scope);
-        let latest: f64 = self.paths.values().map(|path| path.callers.latest(scope.now).issued).sum();
+        let latest: f64 = self.paths.values().map(|path| path.latest(scope.now).issued).sum();
         let weight = if self.rate > 0.0 { elapsed.div_duration_f64(RATE_OVER).min(1.0) } else { 1.0 };
         self.rate += (latest - self.rate) * weight;
         if self.has_trouble() {
@@ -98,10 +80,10 @@ impl Paths {
         }
         if self.has_trouble() {
             self.recover(scope, findings);
-            if scope.context.modes.degraded == Mode::Enforce {
-                self.relieve_receivers(scope);
-            }
             self.adopt_symptoms(scope);
+        }
+        if self.has_trouble() && scope.context.modes.degraded == Mode::Enforce {
+            self.relieve_receivers(scope);
             // After a shift, the next one needs the new shares.
             if self.shift.is_some() { self.advance_shift(scope, findings) } else { self.consider_shift(scope) }
         }
@@ -136,19 +118,12 @@ impl Paths {
         (self.seen, self.resumed) = (now, Some(now));
         for avoided in self.paths.values_mut().filter_map(|path| path.avoided.as_mut()) {
             (avoided.since, avoided.due, avoided.step) =
-                (avoided.since.min(now), avoided.due.min(now + P.patience), None);
+                (avoided.since.min(now), avoided.due.min(now + PATIENCE), None);
         }
-    }
-
-    /// Whether the localities that the served plan uses have their shares.
-    fn has_shares(&self, scope: &Scope<'_>) -> bool {
-        scope.used().all(|it| self.paths.get(&it.locality).is_some_and(|path| path.share == it.share))
     }
 
     fn add<'a>(&mut self, destinations: impl Iterator<Item = &'a PlannedLocality>) {
-        for PlannedLocality { locality, .. } in destinations {
-            self.paths.get_or_insert_with(locality, Box::default);
-        }
+        destinations.for_each(|it| _ = self.paths.get_or_insert_with(&it.locality, Box::default));
     }
 
     /// Whether a path is not healthy, or was not when its state was last logged.
@@ -173,9 +148,9 @@ impl Paths {
     pub(super) fn add_inflow(&self, destination: &Locality, inflow: &mut Inflow, now: Duration) {
         let Some(path) = self.paths.get(destination) else { return };
         inflow.planned += path.share * self.rate;
-        inflow.calls += path.callers.latest(now);
+        inflow.calls += path.latest(now);
         inflow.troubled |= path.is_troubled() || self.shift.as_ref().is_some_and(|shift| shift.involves(destination));
-        inflow.displaced += path.displaced() * self.rate;
+        inflow.is_displaced |= path.displaced() > 0.0;
     }
 
     /// Takes over the served shares, and drops the limits that readiness or a change of mode makes obsolete.
@@ -186,11 +161,8 @@ impl Paths {
         self.paths.retain(|to, path| {
             let planned = scope.planned(to);
             let before = std::mem::replace(&mut path.share, planned.map_or(0.0, |planned| planned.share));
-            if path.share > before + P.largest_trial / 2.0
-                && self.shift.is_none()
-                && path.avoided.is_none()
-                && has_limits
-            {
+            let has_jumped = has_limits && path.share > before + LARGEST_TRIAL / 2.0;
+            if has_jumped && self.shift.is_none() && path.avoided.is_none() {
                 path.restart(scope.now);
             }
             if path.share > 1.1 * before {
@@ -199,10 +171,7 @@ impl Paths {
             if !has_limits {
                 path.share_without_limits = path.share;
             }
-            let applies = |avoided: &Avoided| match avoided.is_unreachable() {
-                true => unreachable != Mode::Off,
-                false => is_enforced,
-            };
+            let applies = |it: &Avoided| if it.is_unreachable() { unreachable != Mode::Off } else { is_enforced };
             if path.avoided.as_ref().is_some_and(|avoided| !applies(avoided)) {
                 path.release(scope.now);
             }
@@ -220,7 +189,7 @@ impl Paths {
         let now = scope.now;
         let failing = self.paths.values().any(|path| path.reach.failing_for(now).is_some());
         let usual: Counts = self.paths.values().filter(|_| failing).map(|path| path.usual(Counts::default())).sum();
-        let usual_latency = (usual.succeeded() >= P.suspicion).then(|| usual.duration());
+        let usual_latency = (usual.succeeded() >= SUSPICION).then(|| usual.duration());
         // The Rust client has a hold-down of its own, and calls that are routed by key need not follow the shares.
         let has_one_plan = scope.context.modes.degraded == Mode::Enforce && !scope.source.mixed;
         let follows = |it: &&Sample| it.kind != ClientKind::Portolan && has_one_plan;
@@ -239,46 +208,15 @@ impl Paths {
     }
 
     fn recover(&mut self, scope: &Scope<'_>, findings: &mut Findings) {
-        let avoided = self.paths.iter().filter(|(_, path)| path.avoided.is_some());
-        let mut avoided: Vec<_> = avoided.map(|(to, path)| (to.clone(), path.run.since)).collect();
         // Failing paths are tested in turn, nearest first.
-        avoided.sort_by_key(|(to, _)| scope.planned(to).map(|it| &it.tier));
-        for (to, since) in &avoided {
-            let others = || self.paths.iter().filter(|(other, path)| *other != to && path.share > 0.0);
-            // Paths with limits count only if they carry most of the calls.
-            let free: f64 = others().filter(|(_, path)| path.avoided.is_none()).map(|(_, path)| path.share).sum();
-            let all: f64 = others().map(|(_, path)| path.share).sum();
-            let others = || others().filter(|(_, path)| path.avoided.is_none() || 2.0 * free < all);
-            let usually: Counts = others().map(|(other, path)| path.usual(scope.prior(other))).sum();
-            let has_room = scope.room(to, 0.0).is_some() && !scope.is_beyond_proof(to);
-            let recovery = Recovery {
-                to,
-                scope,
-                elsewhere: others().map(|(_, path)| path.history.since(since.saturating_sub(REPORTED / 2))).sum(),
-                usual_errors: if usually.finished > 0.0 { usually } else { scope.service }.level(Signal::Errors),
-                usual_latency: self.paths[to].usual(Counts::default()).without_streams(),
-                rate: self.rate,
-                avoided: avoided.len(),
-                elsewhere_fails: self.paths.iter().any(|(other, path)| {
-                    let any_errors_count = match &path.avoided {
-                        Some(avoided) => path.is_forced() && !avoided.overloaded,
-                        None => path.suspect.is_some() && (has_room || path.displaced() > P.after_tie.0),
-                    };
-                    let most =
-                        if any_errors_count { scope.service.level(Signal::Errors) + 2.0 * P.error_gap } else { 0.5 };
-                    other != to
-                        && path.share > P.after_tie.0
-                        && path.callers.latest(scope.now).level(Signal::Errors) > most
-                }),
-                other_is_tested: self.paths.values().any(|path| {
-                    let is_tested = path.avoided.as_ref().is_some_and(|it| it.is_failing() && it.step.is_some());
-                    is_tested && scope.now < path.run.since + P.persistence
-                }),
-                is_rescued: self.paths.values().any(|path| path.displaced() > P.after_tie.0 && !path.is_unreachable()),
+        for PlannedLocality { locality: to, .. } in scope.source.plan.by_tier() {
+            let Some(mut path) = self.paths.get_mut(to).filter(|it| it.avoided.is_some()).map(std::mem::take) else {
+                continue;
             };
-            if self.paths.get_mut(to).is_some_and(|path| recovery.advance(path)) {
+            if (Recovery { to, scope, others: &self.paths, rate: self.rate }).advance(&mut path) {
                 findings.relieved.insert(to.clone());
             }
+            self.paths.insert(to.clone(), path);
         }
     }
 
@@ -299,35 +237,23 @@ impl Paths {
         })
     }
 
-    /// The path to `destination`, unless it is healthy.
-    pub(super) fn status(
-        &self,
-        source: &Locality,
-        destination: &Locality,
-        modes: Modes,
-        now: Duration,
-    ) -> Option<PathStatus> {
-        let path = self.paths.get(destination)?;
+    /// The path `to` a destination, unless it is healthy.
+    pub(super) fn status(&self, from: &Locality, to: &Locality, modes: Modes, now: Duration) -> Option<PathStatus> {
+        let path = self.paths.get(to)?;
         let shifted = self.shift.as_ref().and_then(|shift| {
-            let sampled = shift.sampled.get(destination).filter(|_| path.covered.is_none()).map(|it| it.since);
-            Some((shift, shift.origins.get(destination).copied().or(sampled)?))
+            let sampled = shift.sampled.get(to).filter(|_| path.covered.is_none()).map(|it| it.since);
+            Some((shift, shift.origins.get(to).copied().or(sampled)?))
         });
-        let (state, evidence, since, share_before, enforced) =
-            match (&path.avoided, shifted, &path.covered, &path.suspect) {
-                (Some(it), ..) => (it.state(), it.evidence, it.since, it.share_before, is_enforced(it, modes)),
-                (_, Some((it, since)), ..) if it.confirmed => {
-                    (PathState::Degraded, it.evidence(), since, it.share_before(destination), true)
-                }
-                (_, Some((it, since)), ..) => {
-                    (PathState::Suspect, it.symptom.comparison.evidence(), since, it.share_before(destination), true)
-                }
-                (.., Some(it), _) => (it.state, it.evidence, it.since, it.share_before, it.cap.is_some()),
-                (.., Some(it)) => (PathState::Suspect, it.symptom.comparison.evidence(), it.since, it.share, false),
-                _ => return None,
-            };
+        let (state, evidence, since, share_before, enforced) = match (&path.avoided, shifted, &path.covered) {
+            (Some(it), ..) => (it.state(), it.evidence, it.since, it.share_before, is_enforced(it, modes)),
+            (_, Some((it, since)), _) if it.confirmed => (Degraded, it.evidence(), since, it.share_before(to), true),
+            (_, Some((it, since)), _) => (Suspect, it.symptom.comparison.evidence(), since, it.share_before(to), true),
+            (.., Some(it)) => (it.zone.state, it.zone.evidence, it.since, it.share_before, it.is_enforced),
+            _ => path.suspect.map(|it| (Suspect, it.symptom.comparison.evidence(), it.since, it.share, false))?,
+        };
         Some(PathStatus {
-            source: source.clone(),
-            destination: destination.clone(),
+            source: from.clone(),
+            destination: to.clone(),
             state,
             evidence,
             for_ms: u64::try_from(now.saturating_sub(since).as_millis()).unwrap_or(u64::MAX),

@@ -5,14 +5,14 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{Findings, Paths};
-use crate::estimate::counts::{Comparison, Counts, Signal};
-use crate::estimate::history::{PERSISTENT, Symptom};
+use crate::estimate::counts::{Counts, Signal};
+use crate::estimate::history::{Baseline, Symptom};
 use crate::estimate::model::{Evidence, PathState};
-use crate::estimate::parameters::{P, REPORTED};
+use crate::estimate::parameters::*;
 use crate::estimate::path::{Path, Suspect};
 use crate::estimate::recovery::Avoided;
 use crate::estimate::scope::Scope;
-use crate::estimate::shift::{End, Field, LASTING, Shift};
+use crate::estimate::shift::{End, Field, Shift};
 use crate::feedback::Mode;
 use crate::names::Locality;
 use crate::plan::{Reason, Route, Tier};
@@ -24,10 +24,9 @@ const EJECTION: Duration = Duration::from_secs(20);
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(super) struct Relapse {
     symptom: Symptom,
-    /// How many shifts in a row have ended that way, and whether its calls queued.
-    count: u32,
+    /// Whether it went, and whether its calls had queued until then.
+    is_cured: bool,
     queued: bool,
-    end: End,
     /// Whether moving calls has been seen not to help.
     is_futile: bool,
     /// When the source last had a symptom.
@@ -39,18 +38,13 @@ impl Relapse {
     fn allows(&self, suspect: &Suspect, to: &Locality, path: &Path, scope: &Scope<'_>) -> bool {
         let (signal, recent, now) = (suspect.symptom.comparison.signal, path.history.last(PERSISTENT), scope.now);
         // The earlier sample is small, and would never show a difference by itself.
-        let is_worse = recent.against(self.symptom.calls.scaled(4.0), signal).is_worse(P.suspicion)
-            || (signal, self.symptom.comparison.signal) == (Signal::Errors, Signal::Latency) && self.is_futile;
-        path.is_down(now)
-            || (recent.mostly_fail() && (self.end == End::Harmful || self.queued || scope.are_queued(to, recent)))
-            || is_worse
-            || (signal == Signal::Latency && self.end == End::Cured && self.count == 1)
-            || (signal == Signal::Latency && path.bursts.recur(now) && !self.is_futile)
-            || path.change(path.run.since, now).is_some_and(|it| it.comparison.excess() > 0.0)
-            || match self.is_futile {
-                false => path.history.has_lasted(&suspect.symptom) || now >= suspect.since + 2 * LASTING,
-                true => now >= suspect.since + P.patience,
-            }
+        recent.against(self.symptom.calls.scaled(4.0), signal).is_worse(SUSPICION)
+            || path.change(path.settled, now).is_some_and(|it| it.comparison.excess() > 0.0)
+            || path.is_down(now)
+            || (recent.mostly_fail() && scope.are_queued(to, recent))
+            || (signal == Signal::Latency && (self.is_cured || (path.bursts.recur(now) && !self.is_futile)))
+            || now >= suspect.since + if self.is_futile { PATIENCE } else { 2 * LASTING }
+            || (!self.is_futile && path.history.has_lasted(&suspect.symptom))
     }
 }
 
@@ -93,7 +87,7 @@ impl Paths {
         let now = scope.now;
         let is_used = |path: &Path| {
             let has_verdict =
-                path.covered.as_ref().is_some_and(|it| it.state != PathState::Suspect && it.cap.is_some());
+                path.covered.as_ref().is_some_and(|it| it.zone.state != PathState::Suspect && it.is_enforced);
             path.share > 0.0 && (path.avoided.is_none() || path.is_forced()) && !has_verdict && !path.is_unreachable()
         };
         let suspects = self.paths.iter().filter(|(_, path)| is_used(path));
@@ -102,11 +96,9 @@ impl Paths {
         let longest = suspects.iter().map(|(.., suspect)| suspect.symptom.seconds as u64).max();
         if let Some((relapse, lasted)) = self.relapse.as_mut().zip(longest.map(Duration::from_secs)) {
             // What follows the calls returns with the first reports, although a quiet source takes longer to see that.
-            if now > relapse.seen + 2 * REPORTED + lasted.max(REPORTED + REPORTED / 2) {
-                relapse.is_futile &= relapse.symptom.comparison.signal == Signal::Latency;
-                relapse.count = if relapse.queued { 0 } else { relapse.count };
-            }
-            relapse.seen = now;
+            let has_followed = now <= relapse.seen + 2 * REPORTED + lasted.max(REPORTED + REPORTED / 2);
+            relapse.is_futile &= has_followed || relapse.symptom.comparison.signal == Signal::Latency;
+            (relapse.queued, relapse.seen) = (relapse.queued && has_followed, now);
         }
         let is_due = |(to, path, suspect): &&(&Locality, &Path, Suspect)| {
             let ejects = scope.context.policy.outlier_detection.is_some() || path.callers.all_eject();
@@ -115,7 +107,7 @@ impl Paths {
             let is_enforced = !scope.context.modes.outages_only
                 || (suspect.symptom.seconds >= PERSISTENT && suspect.symptom.calls.fails_altogether())
                 || path.is_down(now)
-                || (self.has_outage(now) && path.displaced() > P.after_tie.0);
+                || (self.has_outage(now) && path.displaced() > SAMPLE);
             // The streams that a drain leaves behind look ever slower, and leaving them would cut its ramp short.
             let is_draining =
                 scope.planned(to).is_some_and(|it| matches!(it.because, Reason::Ramping { to, .. } if to < it.share));
@@ -124,26 +116,17 @@ impl Paths {
                 && (path.is_down(now) || !scope.is_planned_load(to, path, suspect))
                 && (now >= suspect.since + EJECTION
                     || !direct.is_some_and(|it| suspect.symptom.fits_one_endpoint(it.ready)))
-                && suspect.symptom.shows_in(path.callers.latest(now)) > -P.hint
                 && self.relapse.as_ref().is_none_or(|relapse| relapse.allows(suspect, to, path, scope))
         };
         let rank = |(_, path, suspect): &&(&Locality, &Path, Suspect)| {
             (suspect.fails(), suspect.symptom.comparison.excess() * path.share)
         };
         let worst = suspects.iter().filter(is_due).reduce(|a, b| if rank(&a) < rank(&b) { b } else { a });
-        let worst = worst.map(|(_, path, suspect)| {
-            path.change(path.run.since, now)
-                .filter(|it| self.relapse.is_some() && it.comparison.excess() > 0.0)
-                .unwrap_or(suspect.symptom)
-        });
-        let Some(symptom) = worst.filter(|_| scope.context.modes.degraded == Mode::Enforce) else { return };
-        let Comparison { signal, level, .. } = symptom.comparison;
-        let is_alike = |it: Comparison| it.signal == signal && 2.0 * it.level >= level;
-        let origins = suspects.iter().filter(|(.., suspect)| is_alike(suspect.symptom.comparison));
-        let origins = origins.map(|(to, _, suspect)| ((*to).clone(), suspect.since)).collect();
+        let Some((.., Suspect { symptom, .. })) = worst.copied() else { return };
+        let origins = suspects.iter().map(|(to, _, suspect)| ((*to).clone(), suspect.since)).collect();
         self.shift = Shift::start(symptom, origins, &mut self.field(scope)).map(Box::new);
         if self.shift.is_some() {
-            self.paths.values_mut().for_each(|path| _ = path.covered.take_if(|it| it.state == PathState::Suspect));
+            self.paths.values_mut().for_each(|path| _ = path.covered.take_if(|it| it.zone.state == PathState::Suspect));
         }
     }
 
@@ -157,48 +140,31 @@ impl Paths {
 
     fn finish(&mut self, shift: &Shift, end: End, scope: &Scope<'_>, findings: &mut Findings) {
         let (now, queued) = (scope.now, shift.queued && end == End::Cured);
-        let relapses = self.relapse.take().filter(|it| it.queued == queued).map_or(0, |it| it.count);
+        let has_returned = self.relapse.take().is_some_and(|it| it.queued == queued);
         // Trouble may end by itself, or with the demand. An overload lasts until calls leave, and returns with them.
-        let has_helped = shift.has_helped() || (shift.steps > 0 && shift.origins.keys().any(|to| scope.is_learned(to)));
         // In a service's first seconds, any load is more than it has carried.
-        let is_loaded =
-            shift.overloaded.iter().any(|to| shift.steps > 0 || scope.proven() > 0.0 || scope.is_learned(to));
-        let has_lasted = relapses + u32::from(has_helped) + u32::from(is_loaded) >= 2;
-        // A trial that has long been in place explains no cure.
-        let is_moved = shift.origins.keys().any(|to| {
-            let Path { share, run, .. } = &*self.paths[to];
-            *share < shift.share_before(to) - P.after_tie.0 && (shift.steps > 0 || now <= run.since + 2 * LASTING)
-        });
-        let demand_stays = self.rate >= P.relief * shift.rate * (1.0 - shift.severity());
-        let relieved = queued && has_lasted && is_moved && demand_stays && !shift.is_tied() && !shift.is_shared;
-        // After a burst, the next may be one too.
-        let is_lasting = relapses == 0 || shift.has_lasted(now);
-        let is_confirmed = if shift.signal() == Signal::Errors {
-            is_lasting && !shift.is_partial
-        } else {
-            shift.has_recurred(&self.paths, now)
-        };
+        let is_loaded = !shift.overloaded.is_empty() && (shift.steps > 0 || scope.proven() > 0.0);
+        let has_lasted = u32::from(has_returned) + u32::from(shift.has_helped()) + u32::from(is_loaded) >= 2;
+        let demand_stays = self.rate >= RELIEF * shift.rate * (1.0 - shift.severity());
+        let relieved = queued && has_lasted && demand_stays && !shift.is_shared;
+        let is_confirmed = shift.needs_no_test(&self.paths, now);
         let spared = Vec::from_iter(shift.origins.keys().filter(|to| shift.is_spared(to, &self.paths)));
         let ties = shift.sampled.iter().map(|(to, sampled)| (to, &sampled.since));
         for (to, since) in shift.origins.iter().chain(ties) {
             let Some(path) = self.paths.get_mut(to).filter(|path| path.avoided.is_none()) else { continue };
-            let is_origin = shift.origins.contains_key(to);
             let mut avoided = Avoided::new(shift.evidence(), *since, shift.share_before(to), scope.generation(to));
-            avoided.bad = if is_confirmed || relieved { shift.symptom.calls } else { Counts::default() };
-            if end == End::Streams || (end == End::Followed && shift.signal() == Signal::Latency) {
+            avoided.bad = if is_confirmed { shift.symptom.calls } else { Counts::default() };
+            if end == End::Streams {
                 path.callers.hold_open_calls();
             }
             let learns = relieved && shift.overloaded.contains(to);
-            if relieved && is_origin {
+            findings.relieved.extend(learns.then(|| to.clone()));
+            if relieved {
                 avoided.hold(path.share);
-                findings.relieved.extend(learns.then(|| to.clone()));
             }
             // The planner takes over with a capacity that is now learned.
-            let is_held = if learns {
-                scope.context.modes.capacity != Mode::Enforce
-            } else {
-                !is_origin || shift.overloaded.is_empty()
-            };
+            let is_held =
+                if learns { scope.context.modes.capacity != Mode::Enforce } else { shift.overloaded.is_empty() };
             match (end == End::Left && !spared.contains(&to)) || (relieved && is_held) {
                 true => path.avoid(avoided, scope.hold_down(), now),
                 false => path.start_over(now),
@@ -207,41 +173,34 @@ impl Paths {
         let is_futile = match end {
             End::Cured if relieved || !shift.sampled.is_empty() => return,
             End::Left | End::Void => return,
-            End::Cured | End::Followed => {
-                // A receiver that fails too may have seemed well by chance. A tie costs little, and is tried again.
-                let has_moved_in_vain = shift.steps > 0 && (relapses > 0 || end == End::Cured || shift.is_partial);
-                !shift.queued && (has_moved_in_vain || (relapses > 0 && !shift.is_shared))
-            }
-            End::Streams => relapses > 0,
+            End::Cured | End::Followed => shift.steps > 0 && (has_returned || shift.is_partial),
+            End::Streams => has_returned,
             End::Harmful => true,
         };
-        let (symptom, count) = (shift.symptom, relapses + 1);
-        self.relapse =
-            Some(Box::new(Relapse { symptom, count, queued, end, is_futile: is_futile || count > 3, seen: now }));
+        let (symptom, is_cured) = (shift.symptom, end == End::Cured);
+        self.relapse = Some(Box::new(Relapse { symptom, is_cured, queued, is_futile, seen: now }));
     }
 
     /// Caps the paths whose destinations queue under the calls that limits have moved there.
     pub(super) fn relieve_receivers(&mut self, scope: &Scope<'_>) {
         let (now, mut relieved) = (scope.now, false);
         for (to, path) in self.paths.iter_mut() {
-            let (displaced, calls) = (path.displaced(), path.callers.latest(now));
+            let (displaced, calls) = (path.displaced(), path.latest(now));
+            let shift = self.shift.as_deref();
             // A trial is no reason for a lasting limit.
-            let is_free = path.cap().is_none()
-                && self
-                    .shift
-                    .as_ref()
-                    .is_none_or(|it| it.origins.contains_key(to) || (!it.involves(to) && it.steps > 0));
+            let is_free = shift.is_none_or(|it| it.origins.contains_key(to) || (!it.involves(to) && it.steps > 0));
             // Calls that only fled slowness gain nothing in a queue.
-            let fled = self.shift.as_ref().is_some_and(|it| it.signal() == Signal::Latency && !it.involves(to));
-            let queues =
-                || scope.falls_behind(to, path) || (fled && path.has_reported(now) && scope.are_queued(to, calls));
+            let fled =
+                shift.is_some_and(|it| it.signal() == Signal::Latency && !it.involves(to)) && path.has_reported(now);
+            let queues = || scope.falls_behind(to, path) || (fled && scope.are_queued(to, calls));
             // A stall looks the same, but needs no new calls, and soon ends.
             let is_load = now < path.gained + LASTING || path.suspect.is_some_and(|it| now >= it.since + LASTING);
-            if is_free && is_load && displaced > P.after_tie.0 && scope.is_beyond_proof(to) && queues() {
+            if is_free && is_load && displaced > SAMPLE && path.cap().is_none() && scope.is_beyond_proof(to) && queues()
+            {
                 let usual = Counts::at(Signal::Latency, scope.service.without_streams(), 1.0);
                 let evidence = calls.against(usual, Signal::Latency).evidence();
                 let mut avoided = Avoided::new(evidence, now, path.share, scope.generation(to));
-                avoided.hold(path.share - displaced * scope.excess(to).1.clamp(0.25, 0.8));
+                avoided.hold(path.share - (path.share * scope.excess(to)).clamp(0.25 * displaced, 0.8 * displaced));
                 path.avoid(avoided, scope.hold_down(), now);
                 relieved = true;
                 self.shift.take_if(|shift| shift.origins.contains_key(to));
@@ -256,26 +215,18 @@ impl Paths {
     /// Takes a symptom for normal once it has outlasted the baseline's memory. If moving calls does not help, a young baseline
     /// yields sooner: its first seconds may have been lucky. During a failover, the paths that would show better are missing.
     pub(super) fn adopt_symptoms(&mut self, scope: &Scope<'_>) {
-        let is_tie = |it: &Shift| {
-            // Other regions are tried only after the symptom has lasted. Wait for that if their trial would soon tell.
-            let would_tell = it.rate * it.severity() * LASTING.as_secs_f64() >= P.trial_sample;
-            let then = if would_tell { scope.now.saturating_sub(REPORTED) } else { scope.now };
-            it.is_tied() && it.has_lasted(then) && !it.has_lead(&self.paths, scope.now)
-        };
-        let is_shared =
-            self.shift.as_deref().is_some_and(is_tie) || self.relapse.as_ref().is_some_and(|it| it.is_futile);
-        let is_shared = is_shared && scope.used().any(|it| scope.is_in_region(&it.locality));
+        // Other regions are tried only after the symptom has lasted.
+        let tie = self.shift.as_ref().filter(|it| it.is_tied() && it.has_lasted(scope.now.saturating_sub(REPORTED)));
+        let is_shared = tie.is_some_and(|it| !it.has_lead(&self.paths, scope.now))
+            && scope.used().any(|it| scope.is_in_region(&it.locality));
         let age = self.paths.values().map(|path| path.history.baseline_age()).max().unwrap_or_default();
-        let is_normal = |(symptom, since): &(Symptom, Duration)| {
-            scope.now >= *since + if is_shared { P.memory.min(4 * age) } else { P.memory }
-                && symptom.calls.level(Signal::Errors) < 0.5
-        };
+        let wait = if is_shared { MEMORY.min(4 * age) } else { MEMORY };
         for (to, path) in self.paths.iter_mut().filter(|(_, path)| path.avoided.is_none()) {
             // A young baseline can absorb a symptom that a shift still samples for.
-            let tie = self.shift.as_ref().filter(|it| it.is_tied());
-            let origin = tie.and_then(|it| Some((it.symptom, *it.origins.get(to)?)));
-            if let Some((symptom, _)) = path.suspect.map(|it| (it.symptom, it.since)).or(origin).filter(is_normal) {
-                path.history.adopt(&symptom);
+            let origin = self.shift.as_ref().and_then(|it| Some((it.symptom, *it.origins.get(to)?)));
+            let Some((symptom, since)) = path.suspect.map(|it| (it.symptom, it.since)).or(origin) else { continue };
+            if scope.now >= since + wait && symptom.calls.errors() < 0.5 {
+                path.history.baseline = Baseline::of(symptom.calls, symptom.seconds);
                 path.start_over(scope.now);
                 self.shift.take_if(|shift| shift.origins.contains_key(to));
             }

@@ -1,10 +1,9 @@
 //! Finds a source's unreachable paths.
 
 use super::{Findings, Paths};
-use crate::estimate::counts::{Counts, Signal};
-use crate::estimate::history::PERSISTENT;
+use crate::estimate::counts::Counts;
 use crate::estimate::model::{Evidence, PathState};
-use crate::estimate::parameters::P;
+use crate::estimate::parameters::*;
 use crate::estimate::path::Path;
 use crate::estimate::recovery::Avoided;
 use crate::estimate::scope::Scope;
@@ -19,7 +18,7 @@ impl Paths {
         let outage = self.paths.values().any(|path| unreachable(path) && path.reach.failing_for(now).is_some());
         let has_lost = self.paths.values().any(|path| unreachable(path));
         let is_troubled = |path: &Path| path.suspect.is_some() || path.reach.failing_for(now).is_some();
-        let urgent = self.paths.values().filter(|it| is_troubled(it)).map(|it| it.share).sum::<f64>() > P.largest_trial;
+        let urgent = self.paths.values().filter(|it| is_troubled(it)).map(|it| it.share).sum::<f64>() > LARGEST_TRIAL;
         let mut found = false;
         for (to, path) in self.paths.iter_mut() {
             let probe = scope.context.destinations.get(to).and_then(|destination| destination.probe);
@@ -29,7 +28,7 @@ impl Paths {
             }
             let used = path.share > 0.0;
             let unused = path.reach.is_idle(now) && (outage || (used && (scope.source.silent || has_lost)));
-            let usual_errors = || path.history.before(PERSISTENT, Counts::default()).level(Signal::Errors).min(0.9);
+            let usual_errors = || path.history.before(PERSISTENT, Counts::default()).errors().min(0.9);
             let unanswered = unused || (used && path.reach.is_unanswered(usual_errors, now));
             if unanswered && !unreachable(path) && probe.is_some_and(|probe| path.reach.is_refuted_by(&probe, now)) {
                 let earlier = path.avoided.as_ref().map(|avoided| (avoided.since, avoided.share_before));

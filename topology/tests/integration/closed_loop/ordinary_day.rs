@@ -142,6 +142,27 @@ fn a_job_calls_a_slow_method() {
     });
 }
 
+/// Each pod stops about twice a minute, for longer than the deadline.
+#[test]
+fn pods_everywhere_pause_for_garbage_collection() {
+    each_seed(|seed| {
+        let (mut run, mut random) = (Run::new(World::standard(60.0, seed)), Random(!seed));
+        (run.world.lagging, run.world.deadline) = (true, 0.5);
+        let mut pauses = [[0.0; 3]; 6].map(|pods| pods.map(|_| random.between(0.0, 30.0)));
+        run.run_with(120.0, |run| {
+            let now = run.time();
+            for (zone, pauses) in run.world.zones.iter_mut().zip(&mut pauses) {
+                pauses.iter_mut().filter(|at| now >= **at + 1.25).for_each(|at| *at += random.between(15.0, 45.0));
+                zone.fault.hung = pauses.iter().filter(|at| now >= **at).count() as f64 / 3.0;
+            }
+        });
+        expect!(run, run.feedback.estimates.len(), == 0);
+        expect!(run, run.fraction(15.0..120.0, |calls| calls.by_zone[0]), >= 0.9);
+        expect!(run, run.fraction(15.0..120.0, |calls| calls.by_zone[2..].iter().sum()), <= 0.01);
+        Ok(())
+    });
+}
+
 /// A service with 5 to 2,000 calls a second in each of two zones, from callers with their own methods. The last two
 /// callers are a job and a tenant.
 fn random_service(random: &mut Random, seed: u64) -> (World, f64) {

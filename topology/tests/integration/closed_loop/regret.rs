@@ -147,6 +147,23 @@ fn no_earlier_finding_prolongs_an_outage() {
     }
 }
 
+#[test]
+fn one_overload_teaches_no_capacity_far_below_the_true_one() {
+    for (seed, after) in [
+        (36, "an outage everywhere, with retries"),
+        (41, "a failover from an unready zone, and a quota"),
+        (59, "a surge while a region hangs"),
+    ] {
+        let (world, history) = History::draw(seed);
+        let (capacity, mut run) = (world.zones[0].capacity, Run::new(world).for_outages());
+        for step in 0..history.steps().end {
+            history.apply(&mut run.world, step as f64 * DT);
+            let least = run.run(DT).feedback.estimates.values().map(|it| it.per_endpoint).fold(capacity, f64::min);
+            assert!(least >= 0.6 * capacity, "{least} of {capacity} after {after}{}", run.story());
+        }
+    }
+}
+
 /// The own zone heals, and is held below its share while shifts go on among the others.
 #[test]
 fn a_held_path_gets_more_calls_while_the_others_fail() {

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::counts::{Counts, Signal};
-use super::history::Symptom;
-use super::parameters::P;
-use super::path::{MISSING, Path};
+use crate::estimate::STEP;
+use crate::estimate::counts::{Counts, Signal};
+use crate::estimate::history::Symptom;
+use crate::estimate::parameters::*;
+use crate::estimate::path::{MISSING, Path};
 
 /// Each caller's calls on `paths` at the present shares.
 fn by_caller(paths: &[&Path]) -> BTreeMap<u64, Counts> {
@@ -20,43 +21,35 @@ fn by_caller(paths: &[&Path]) -> BTreeMap<u64, Counts> {
 pub(super) fn sides(here: &[&Path], there: &[&Path]) -> (Counts, Counts) {
     let (share, present) = (there.iter().map(|path| path.share).sum::<f64>(), by_caller(there));
     let is_absent = |(id, run): &(u64, Counts)| {
-        *id != MISSING && run.issued * share >= P.verdict && present.get(id).is_none_or(|run| run.issued == 0.0)
+        *id != MISSING && run.issued * share >= VERDICT && present.get(id).is_none_or(|run| run.issued == 0.0)
     };
     let absent: Counts = by_caller(here).into_iter().filter(is_absent).map(|(_, run)| run).sum();
-    let all = |paths: &[&Path]| paths.iter().map(|path| path.run.calls).sum::<Counts>();
+    let all = |paths: &[&Path]| paths.iter().map(|path| path.run).sum::<Counts>();
     (all(here) + absent.scaled(-1.0), all(there))
 }
 
 /// Whether some caller clearly fails more `here` than `there`.
 pub(super) fn is_paying(here: &[&Path], there: &[&Path]) -> bool {
     let (here, there) = (by_caller(here), by_caller(there));
-    let needed = P.verdict + (here.len() as f64).ln();
+    let needed = VERDICT + (here.len() as f64).ln();
     let pairs = here.iter().filter_map(|(id, run)| Some((*run, *there.get(id)?)));
     let all = (here.values().copied().sum(), there.values().copied().sum());
     pairs.chain([all]).any(|(here, there)| here.at_best().against(there, Signal::Errors).is_worse(needed))
 }
 
-/// Whether some caller that fails `here` seems not to `there`. Another caller's errors, on both sides, could hide that.
-pub(super) fn spares_a_caller(here: &[&Path], there: &Path) -> bool {
-    let (here, there) = (by_caller(here), by_caller(&[there]));
-    let needed = P.hint / 2.0 + (here.len() as f64).ln() / 2.0;
-    let mut pairs = here.iter().filter_map(|(id, run)| Some((run.level(Signal::Errors), there.get(id)?.at_worst())));
-    pairs.any(|(level, there)| level > 2.0 * P.error_gap && there.favors(Signal::Errors, 0.0, level) <= -needed)
-}
-
 /// Whether `symptom` clearly spares the callers that make a fifth of the calls `here`, and no other fails nearly every call.
 pub(super) fn is_partial(here: &[&Path], symptom: &Symptom) -> bool {
     let runs = || here.iter().flat_map(|path| path.callers.strict_runs());
-    let spared: Counts = runs().filter(|run| symptom.shows_in(*run) <= -P.decision).sum();
+    let spared: Counts = runs().filter(|run| symptom.shows_in(*run) <= -DECISION).sum();
     let (all, worst) =
         (runs().sum::<Counts>(), runs().max_by(|a, b| a.failed.total_cmp(&b.failed)).unwrap_or_default());
-    let rest = Some(all + worst.scaled(-1.0)).filter(|rest| symptom.shows_in(*rest) <= -P.verdict).unwrap_or_default();
+    let rest = Some(all + worst.scaled(-1.0)).filter(|rest| symptom.shows_in(*rest) <= -VERDICT).unwrap_or_default();
     5.0 * spared.issued.max(rest.issued) > all.issued && !runs().any(Counts::fails_altogether)
 }
 
 /// The calls `here` and `there` in the last 2, 4, 8, 16 and 32 seconds, as far as their shares have been the same.
 pub(super) fn newest_spans(here: &[&Path], there: &[&Path], now: Duration) -> impl Iterator<Item = (Counts, Counts)> {
-    let settled = here.iter().chain(there).map(|path| path.run.since).min().unwrap_or_default() + super::STEP;
+    let settled = here.iter().chain(there).map(|path| path.settled).min().unwrap_or_default() + STEP;
     (1..=5).map(move |doublings| {
         // The newest reports began a second ago.
         let since = now.saturating_sub(Duration::from_secs(1 + (1 << doublings))).max(settled);
@@ -68,7 +61,6 @@ pub(super) fn newest_spans(here: &[&Path], there: &[&Path], now: Duration) -> im
 /// The greatest strength with which `path` has lately done better than `others`.
 pub(super) fn lead(others: &[&Path], path: &Path, signal: Signal, now: Duration) -> f64 {
     let own = [path];
-    let compared =
-        newest_spans(others, &own, now).map(|(others, own)| others.at_best().against(own.at_worst(), signal));
+    let compared = newest_spans(others, &own, now).map(|(others, own)| others.after_move(own, signal));
     compared.filter(|it| it.is_worse(0.0)).map(|it| it.strength).fold(0.0, f64::max)
 }
