@@ -121,13 +121,12 @@ impl Path {
 
     /// What it is limited for: the signal, its level elsewhere, and its level on this path.
     pub(super) fn fault(&self) -> Option<(Signal, f64, f64)> {
-        Some(
-            match self.avoided.as_ref().map(|it| it.evidence).or(self.covered.as_ref().map(|it| it.zone.evidence))? {
-                Evidence::Errors { ratio, reference } => (Signal::Errors, reference, ratio),
-                Evidence::Latency { seconds, reference } => (Signal::Latency, reference, seconds),
-                Evidence::NoConnection => (Signal::Errors, 0.0, 1.0),
-            },
-        )
+        let pooled = self.covered.as_ref().map(|it| it.zone.evidence);
+        Some(match self.avoided.as_ref().map(|it| it.evidence).or(pooled)? {
+            Evidence::Errors { ratio, reference } => (Signal::Errors, reference, ratio),
+            Evidence::Latency { seconds, reference } => (Signal::Latency, reference, seconds),
+            Evidence::NoConnection => (Signal::Errors, 0.0, 1.0),
+        })
     }
 
     /// Whether it holds nothing worth keeping.

@@ -187,6 +187,11 @@ impl Recovery<'_> {
             let is_draining = avoided.overloaded && self.scope.now < path.settled + LASTING;
             return (!(is_draining && self.scope.are_queued(self.to, run))).then_some(Finding::Faulty);
         }
+        // Errors that all paths share must not keep calls from a destination that has room for them.
+        let is_better = || self.elsewhere(path).after_move(run, Signal::Errors).is_worse(VERDICT);
+        if avoided.overloaded && is_better() && !self.scope.are_queued(self.to, run) {
+            return Some(Finding::Healthy);
+        }
         // A symptom that does not show again within seconds had another cause.
         let spent = self.scope.now.saturating_sub(path.settled).div_duration_f64(2 * LASTING).min(1.0);
         // Outside a test, no further steps would correct a lucky sample.
@@ -258,9 +263,9 @@ impl Recovery<'_> {
         };
         path.avoided = Some(avoided);
         if is_released {
-            path.release(now)
+            path.release(now);
         } else {
-            path.start_over(now)
+            path.start_over(now);
         }
         learns
     }

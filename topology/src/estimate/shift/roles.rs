@@ -6,7 +6,7 @@ use super::sides::lead;
 use super::{Field, REMAINDER, Sampled, Shift};
 use crate::estimate::counts::{Comparison, Counts, Signal};
 use crate::estimate::parameters::*;
-use crate::estimate::path::{Path, PathMap};
+use crate::estimate::path::PathMap;
 use crate::names::Locality;
 
 impl Shift {

@@ -141,6 +141,7 @@ fn no_earlier_finding_prolongs_an_outage() {
         (70341, "a long trial of the next zone"),
         (70566, "a trial that overloaded the other region"),
         (70598, "a tie before calls began to hang"),
+        (110080, "shared errors on a path that is held below its share"),
     ] {
         let (seconds, ..) = with_mode(seed, Mode::Enforce).0.longest_outage();
         assert!(seconds <= 10.0, "{seconds} s after {after}; {}", story(seed));
