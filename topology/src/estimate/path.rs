@@ -223,7 +223,8 @@ impl Path {
             let comparison = calls.against(earlier, Signal::Errors);
             let has_fallen = earlier.against(calls, Signal::Errors).is_worse(SUSPICION);
             let has_risen = comparison.is_worse(SUSPICION) && comparison.reference < 0.5;
-            (has_risen || has_fallen).then_some(Symptom { calls, seconds, comparison })
+            let lasts = 2.0 * self.latest(now).errors() > comparison.level;
+            ((has_risen || has_fallen) && lasts).then_some(Symptom { calls, seconds, comparison })
         })
     }
 

@@ -110,7 +110,7 @@ impl Shift {
         let compared = here.after_move(there, signal);
         let needed = if self.evidence < 2.0 * VERDICT { HINT } else { HINT / 2.0 };
         // Errors that fall with the share may be a quota, which the receivers are about to reach.
-        let has_shrunk = self.symptom.calls.against(here, signal).is_worse(DECISION);
+        let has_shrunk = self.steps > 0 && self.symptom.calls.against(here, signal).is_worse(DECISION);
         let is_spared =
             self.resembles(here, there.at_worst()) <= -HINT * if signal == Signal::Errors { 1.5 } else { 1.0 };
         let is_better = compared.is_worse(if is_spared && !has_shrunk { needed } else { VERDICT });

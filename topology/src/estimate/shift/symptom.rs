@@ -68,7 +68,7 @@ impl Shift {
             if (is_queued || scope.is_learned(to)) && scope.is_unproven(to) {
                 self.overloaded.insert(to.clone());
             }
-            self.queued |= is_queued || !self.overloaded.is_empty();
+            self.queued |= (is_queued && !self.is_partial) || !self.overloaded.is_empty();
         }
         let origins = self.origins(field.paths);
         // The longest bursts of slowness outlast the deadline.

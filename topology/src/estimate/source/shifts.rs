@@ -24,6 +24,8 @@ const EJECTION: Duration = Duration::from_secs(20);
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(super) struct Relapse {
     symptom: Symptom,
+    /// How many shifts in a row have ended that way.
+    count: u32,
     /// Whether it went, and whether its calls had queued until then.
     is_cured: bool,
     queued: bool,
@@ -42,7 +44,8 @@ impl Relapse {
             || path.change(path.settled, now).is_some_and(|it| it.comparison.excess() > 0.0)
             || path.is_down(now)
             || (recent.mostly_fail() && scope.are_queued(to, recent))
-            || (signal == Signal::Latency && (self.is_cured || (path.bursts.recur(now) && !self.is_futile)))
+            || (signal == Signal::Latency
+                && ((self.is_cured && self.count == 1) || (path.bursts.recur(now) && !self.is_futile)))
             || now >= suspect.since + if self.is_futile { PATIENCE } else { 2 * LASTING }
             || (!self.is_futile && path.history.has_lasted(&suspect.symptom))
     }
@@ -98,7 +101,7 @@ impl Paths {
             // What follows the calls returns with the first reports, although a quiet source takes longer to see that.
             let has_followed = now <= relapse.seen + 2 * REPORTED + lasted.max(REPORTED + REPORTED / 2);
             relapse.is_futile &= has_followed || relapse.symptom.comparison.signal == Signal::Latency;
-            (relapse.queued, relapse.seen) = (relapse.queued && has_followed, now);
+            (relapse.count, relapse.seen) = (if has_followed || !relapse.queued { relapse.count } else { 0 }, now);
         }
         let is_due = |(to, path, suspect): &&(&Locality, &Path, Suspect)| {
             let ejects = scope.context.policy.outlier_detection.is_some() || path.callers.all_eject();
@@ -140,11 +143,11 @@ impl Paths {
 
     fn finish(&mut self, shift: &Shift, end: End, scope: &Scope<'_>, findings: &mut Findings) {
         let (now, queued) = (scope.now, shift.queued && end == End::Cured);
-        let has_returned = self.relapse.take().is_some_and(|it| it.queued == queued);
+        let relapses = self.relapse.take().filter(|it| it.queued == queued).map_or(0, |it| it.count);
         // Trouble may end by itself, or with the demand. An overload lasts until calls leave, and returns with them.
         // In a service's first seconds, any load is more than it has carried.
         let is_loaded = !shift.overloaded.is_empty() && (shift.steps > 0 || scope.proven() > 0.0);
-        let has_lasted = u32::from(has_returned) + u32::from(shift.has_helped()) + u32::from(is_loaded) >= 2;
+        let has_lasted = relapses + u32::from(shift.has_helped()) + u32::from(is_loaded) >= 2;
         let demand_stays = self.rate >= RELIEF * shift.rate * (1.0 - shift.severity());
         let relieved = queued && has_lasted && demand_stays && !shift.is_shared;
         let is_confirmed = shift.needs_no_test(&self.paths, now);
@@ -170,15 +173,20 @@ impl Paths {
                 false => path.start_over(now),
             }
         }
+        let (is_cured, count) = (end == End::Cured, relapses + 1);
         let is_futile = match end {
             End::Cured if relieved || !shift.sampled.is_empty() => return,
             End::Left | End::Void => return,
-            End::Cured | End::Followed => shift.steps > 0 && (has_returned || shift.is_partial),
-            End::Streams => has_returned,
+            End::Cured | End::Followed => {
+                // A receiver that fails too may have seemed well by chance. A tie costs little, and is tried again.
+                let has_moved_in_vain = shift.steps > 0 && (relapses > 0 || is_cured || shift.is_partial);
+                count > 3 || (!shift.queued && (has_moved_in_vain || (relapses > 0 && !shift.is_shared)))
+            }
+            End::Streams => relapses > 0,
             End::Harmful => true,
         };
-        let (symptom, is_cured) = (shift.symptom, end == End::Cured);
-        self.relapse = Some(Box::new(Relapse { symptom, is_cured, queued, is_futile, seen: now }));
+        self.relapse =
+            Some(Box::new(Relapse { symptom: shift.symptom, count, is_cured, queued, is_futile, seen: now }));
     }
 
     /// Caps the paths whose destinations queue under the calls that limits have moved there.
