@@ -217,14 +217,19 @@ impl Shift {
         self.origins.keys().map(|to| &*paths[to]).collect()
     }
 
-    /// The paths that may be receivers, nearest first. A burst or a quota stays in the region.
+    /// The paths that may be receivers, nearest first. A burst or a quota stays in the region, and distance can cost more
+    /// time than slowness does.
     fn candidates<'a>(&'a self, field: &'a Field<'_>) -> impl Iterator<Item = &'a Locality> + Clone {
         let is_serious = self.has_lasted(field.scope.now) || self.symptom.calls.mostly_fail();
         let may_leave = (is_serious && !self.is_partial)
             || self.symptom.calls.fails_altogether()
             || self.origins.keys().any(|to| !field.scope.is_in_region(to));
+        let trips = self.origins.keys().map(|to| field.scope.round_trip(to));
+        let slowness = self.symptom.comparison.level + trips.fold(0.0, f64::max);
+        let is_near =
+            move |to| self.signal() == Signal::Errors || LATENCY_RATIO * field.scope.round_trip(to) < slowness;
         let free = field.allowed.iter().filter(|to| !self.involves(to) && field.paths[*to].cap().is_none());
-        free.filter(move |to| may_leave || field.scope.is_in_region(to))
+        free.filter(move |to| (may_leave || field.scope.is_in_region(to)) && is_near(to))
     }
 
     /// The candidates that have calls.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{Findings, Paths};
-use crate::estimate::counts::{Counts, Signal};
+use crate::estimate::counts::{Comparison, Counts, Signal};
 use crate::estimate::history::{Baseline, Symptom};
 use crate::estimate::model::{Evidence, PathState};
 use crate::estimate::parameters::*;
@@ -126,7 +126,10 @@ impl Paths {
         };
         let worst = suspects.iter().filter(is_due).reduce(|a, b| if rank(&a) < rank(&b) { b } else { a });
         let Some((.., Suspect { symptom, .. })) = worst.copied() else { return };
-        let origins = suspects.iter().map(|(to, _, suspect)| ((*to).clone(), suspect.since)).collect();
+        let Comparison { signal, level, .. } = symptom.comparison;
+        let is_alike = |it: Comparison| it.signal == signal && 2.0 * it.level >= level;
+        let origins = suspects.iter().filter(|(.., suspect)| is_alike(suspect.symptom.comparison));
+        let origins = origins.map(|(to, _, suspect)| ((*to).clone(), suspect.since)).collect();
         self.shift = Shift::start(symptom, origins, &mut self.field(scope)).map(Box::new);
         if self.shift.is_some() {
             self.paths.values_mut().for_each(|path| _ = path.covered.take_if(|it| it.zone.state == PathState::Suspect));

@@ -199,6 +199,17 @@ fn a_slow_shared_database() {
 }
 
 #[test]
+fn slowness_that_costs_less_than_the_round_trip_sends_no_call_to_another_region() {
+    each_seed(|seed| {
+        let mut run = Run::new(World::standard(300.0, seed));
+        run.run(60.0).world.everywhere.delay = 0.04;
+        expect!(run, run.run(60.0).fraction(60.0..120.0, |calls| calls.by_zone[0]), < 1.0);
+        expect!(run, run.fraction(60.0..120.0, |calls| calls.by_zone[2..].iter().sum()), == 0.0);
+        Ok(())
+    });
+}
+
+#[test]
 fn without_a_failover_target_a_region_is_left_only_if_it_fails_nearly_every_call() {
     for (errors, left) in [(0.6, 0.0..=0.0), (1.0, 0.99..=1.0)] {
         each_seed(|seed| {

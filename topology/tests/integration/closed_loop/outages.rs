@@ -3,7 +3,7 @@
 use portolan_topology::estimate::PathState;
 
 use super::each_seed;
-use super::faults::{DROPPED, SLOW, failing};
+use super::faults::{DROPPED, SLOW, failed_over, failing};
 use super::run::Run;
 use super::world::{DT, Fault, World};
 use crate::expect;
@@ -76,6 +76,20 @@ fn pooled_evidence_moves_quiet_services_only_in_an_outage() {
             Run::together(&mut runs, 20.0);
             let stayed = runs.iter().filter(|run| run.log.last().unwrap().shares[0] == 1.0).count();
             expect!(runs[0], stayed.abs_diff(stay), <= 1);
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn an_outage_moves_no_calls_from_a_path_whose_fault_is_only_observed() {
+    for fault in [SLOW, failing(0.1)] {
+        each_seed(|seed| {
+            let mut run = Run::new(failed_over(seed).with_callers(0, 1, 275.0)).for_outages();
+            run.run(30.0).world.zones[2].fault = fault;
+            run.run(20.0).world.zones[4].fault = failing(1.0);
+            let emptied = run.run(20.0).log.iter().position(|it| it.shares[4] == 0.0).ok_or("not left")?;
+            expect!(run, run.log[..=emptied].iter().map(|it| it.shares[2]).fold(1.0, f64::min), >= 0.34);
             Ok(())
         });
     }
