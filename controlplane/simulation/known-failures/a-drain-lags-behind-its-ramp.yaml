@@ -1,0 +1,47 @@
+# Ramp: a client still sends 43% of its calls to a drained scope after 80 s. The cause is not known.
+seed: 340292
+clusters:
+  - {"region":0,"replicas":1,"voter":true,"network":0}
+  - {"region":1,"replicas":1,"voter":false,"network":1}
+  - {"region":0,"replicas":1,"voter":false,"network":2}
+steps:
+  - {"wait":0,"event":{"Latency":{"milliseconds":2}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":0,"pods":1}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":1,"pods":3}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":2,"pods":1}}}
+  - {"wait":0,"event":{"Call":{"client":0,"call":{"cluster":2,"zone":1,"service":"cart.shop","name":"Clusterset","port":1},"rate":200}}}
+  - {"wait":0,"event":{"Call":{"client":1,"call":{"cluster":2,"zone":0,"service":"cart.shop","name":"Namespaced","port":0,"deadline":300,"streams":3},"rate":50}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Policy":{"at":0,"target":{"Namespace":"shop"},"policy":{"quick_failback":true}}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart-canary.shop","cluster":0,"pods":1}}}
+  - {"wait":0,"event":{"Scale":{"service":"cart-canary.shop","cluster":2,"pods":1}}}
+  - {"wait":0,"event":{"Route":{"service":"cart.shop","route":{"canary_percent":20,"primary":false}}}}
+  - {"wait":0,"event":{"Pods":{"service":null,"scope":{"Zone":[0,0]},"state":"Failing"}}}
+  - {"wait":12,"event":{"Envoys":{"scope":{"Zone":[0,0]},"state":"Running"}}}
+  - {"wait":10,"event":"Heal"}
+  - {"wait":2,"event":{"Envoys":{"scope":{"Region":0},"state":"Silent"}}}
+  - {"wait":10,"event":"Heal"}
+  - {"wait":1,"event":{"Call":{"client":2,"call":{"cluster":0,"zone":1,"service":"cart.shop","name":"ClusterLocal","port":0,"deadline":300},"rate":100}}}
+  - {"wait":1,"event":{"Call":{"client":0,"call":{"cluster":2,"zone":1,"service":"cart.shop","name":"Clusterset","port":1},"rate":600}}}
+  - {"wait":10,"event":"Heal"}
+  - {"wait":12,"event":{"Envoys":{"scope":{"Zone":[0,0]},"state":"Silent"}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":1,"event":{"Call":{"client":3,"call":{"cluster":1,"zone":1,"service":"cart.shop","name":"Ingress","port":0,"delta":true},"rate":200}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Pods":{"service":"cart.shop","scope":{"Cluster":1},"state":"Failing"}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":5,"event":"Heal"}
+  - {"wait":0,"event":{"Ramp":{"scope":{"Zone":[0,1]},"seconds":120,"restart":[0,"Graceful"]}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":12,"event":{"Leave":{"client":1}}}
+  - {"wait":2,"event":{"Call":{"client":1,"call":{"cluster":2,"zone":0,"service":"cart.shop","name":"Namespaced","port":0,"deadline":300,"streams":3},"rate":200}}}
+  - {"wait":2,"event":{"Call":{"client":4,"call":{"cluster":1,"zone":1,"service":"cart.shop","name":"Namespaced","port":0,"streams":3},"rate":100}}}
+  - {"wait":0,"event":{"Drain":{"at":0,"drain":{"scope":{"Region":0},"service":null,"percent":100,"local":false,"seconds":null}}}}
+  - {"wait":2,"event":{"Source":{"cluster":2,"fault":"Empty"}}}
+  - {"wait":1,"event":{"Call":{"client":0,"call":{"cluster":2,"zone":1,"service":"cart.shop","name":"Clusterset","port":1},"rate":200}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":12,"event":{"Envoys":{"scope":{"Zone":[0,1]},"state":"Silent"}}}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":"Heal"}
+  - {"wait":0,"event":"Settle"}
+  - {"wait":0,"event":{"Renew":{"cluster":2}}}
