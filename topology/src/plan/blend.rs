@@ -19,6 +19,13 @@ pub(super) struct Part {
     pub(super) others: bool,
 }
 
+impl Part {
+    /// Its order and weight for taking deferred load, if it can take any now.
+    pub(super) fn turn(&self) -> Option<(usize, f64)> {
+        self.steps_in.filter(|_| self.ceiling.is_none())
+    }
+}
+
 /// The shares to serve now. They have the same sum as the targets: a ceiling is exceeded if its excess fits nowhere.
 pub(super) fn blend(parts: &[Part]) -> Vec<f64> {
     let mut shares: Vec<f64> =
@@ -53,9 +60,8 @@ fn pour(shares: &mut [f64], room: &[f64], load: f64) -> f64 {
 
 /// Splits `load` by weight over the parts that are first in `steps_in` order. Returns whether there are any.
 fn step_in(parts: &[Part], shares: &mut [f64], load: f64) -> bool {
-    let turn = |part: &Part| part.steps_in.filter(|_| part.ceiling.is_none());
-    let Some(first) = parts.iter().filter_map(turn).map(|(turn, _)| turn).min() else { return false };
-    let weight = |part: &Part| turn(part).filter(|(turn, _)| *turn == first).map_or(0.0, |(_, weight)| weight);
+    let Some(first) = parts.iter().filter_map(Part::turn).map(|(turn, _)| turn).min() else { return false };
+    let weight = |part: &Part| part.turn().filter(|(turn, _)| *turn == first).map_or(0.0, |(_, weight)| weight);
     let all: f64 = parts.iter().map(weight).sum();
     shares.iter_mut().zip(parts).for_each(|(share, part)| *share += load * weight(part) / all);
     true

@@ -333,6 +333,11 @@ impl<'a> Pacer<'a> {
         let wanted = || self.spots.iter().filter_map(|(locality, spot)| Some((*locality, spot, spot.after?)));
         let parts = wanted().map(|(locality, spot, after)| self.part(spot, after, histories.get(locality)));
         let mut parts: Vec<Part> = parts.collect();
+        if !self.awaits_stale(&parts) {
+            for (part, (locality, _, (_, place))) in parts.iter_mut().zip(wanted()) {
+                part.keeps = part.keeps.min(self.drain_cap(place, histories.get(locality)).unwrap_or(1.0));
+            }
+        }
         let release = self.release(&histories);
         release.keeps.iter().for_each(|(index, most)| parts[*index].keeps = parts[*index].keeps.min(*most));
         let desired = blend(&parts);
@@ -474,8 +479,14 @@ impl<'a> Pacer<'a> {
         (is_first && can_wait).then(|| spot.warm.max(spot.share()))
     }
 
-    /// The most that a drained locality keeps for others. A drain waits for no hold-down or ramp, but it does wait for a
-    /// stale cluster, which may be down.
+    /// Whether drains wait for a stale cluster, which may be down. They need not if a fresh one can take its part, which a
+    /// known capacity may not allow.
+    fn awaits_stale(&self, parts: &[Part]) -> bool {
+        self.spots.values().any(|spot| spot.stale && spot.target_share() > spot.share() + SAME)
+            && (self.spots.values().any(Spot::in_requests) || parts.iter().all(|part| part.turn().is_none()))
+    }
+
+    /// The most that a drained locality keeps for others. A drain waits for no hold-down or ramp.
     fn drain_cap(&self, place: &PlannedLocality, history: Option<&History>) -> Option<f64> {
         let left = match place.carries {
             Carries::FractionOfLoad(fraction) => fraction,
@@ -484,9 +495,7 @@ impl<'a> Pacer<'a> {
                 rate / demand.max(f64::MIN_POSITIVE)
             }
         };
-        let cap = history?.keeps_draining(left.min(1.0).max(place.share), self.now)?;
-        let waits = self.spots.values().any(|spot| spot.stale && spot.target_share() > spot.share() + SAME);
-        (!waits).then_some(cap)
+        history?.keeps_draining(left.min(1.0).max(place.share), self.now)
     }
 
     fn part(&self, spot: &Spot<'_>, after: (usize, &PlannedLocality), history: Option<&History>) -> Part {
@@ -502,7 +511,7 @@ impl<'a> Pacer<'a> {
         let floor = history.and_then(|history| history.floor(place.share, self.now)).filter(|_| !spot.lost_all());
         Part {
             to: place.share,
-            keeps: spot.keeps().min(served).min(spot.cap()).min(self.drain_cap(place, history).unwrap_or(1.0)),
+            keeps: spot.keeps().min(served).min(spot.cap()),
             ceiling: recovery.into_iter().chain(stale).chain(self.warm_up(spot)).reduce(f64::min),
             floor: floor.map(|floor| floor.min(spot.cap())),
             steps_in: room.then(|| (priority, f64::from(place.weight.get()))),

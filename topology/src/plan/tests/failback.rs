@@ -180,3 +180,33 @@ fn a_drain_sends_nothing_to_a_stale_cluster() {
     run.wait(70.0);
     run.check(&[(WEST, 0.0), (EUROPE, 0.0)]);
 }
+
+#[test]
+fn a_drain_passes_over_a_stale_cluster_for_a_fresh_one() {
+    let sibling = "us-east-1b/us-east-b";
+    for (scope, stale, fresh) in
+        [("zone=us-east-1a", sibling, &[NEXT][..]), ("region=us-east", WEST, &[EUROPE, EUROPE_B])]
+    {
+        let mut world = World::new();
+        world.endpoints(sibling, 10, 10);
+        let mut run = Run::new(world);
+        run.world.liveness(locality(stale).cluster.as_str(), Liveness::Stale).drain(scope, 100);
+        run.pace();
+        for left in [0.75, 0.5, 0.25, 0.0, 0.0] {
+            run.wait(15.0);
+            run.check(&[(ZONE, left), (stale, 0.0), (fresh[0], (1.0 - left) / fresh.len() as f64)]);
+        }
+    }
+}
+
+#[test]
+fn a_drain_overloads_no_fresh_cluster_to_spare_a_stale_one() {
+    let sibling = "us-east-1b/us-east-b";
+    let mut world = World::new();
+    world.endpoints(sibling, 10, 10).endpoints(ZONE, 20, 20).configured(10.0).demand(ZONE, 150.0);
+    let mut run = Run::new(world);
+    run.world.liveness("us-east-b", Liveness::Stale).drain("zone=us-east-1a", 100);
+    run.pace();
+    run.wait(70.0);
+    run.check(&[(ZONE, 0.5), (sibling, 0.0), (NEXT, 0.5)]);
+}
