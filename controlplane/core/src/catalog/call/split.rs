@@ -151,8 +151,16 @@ fn is_avoided(locality: &Locality, stable: &Plan) -> bool {
         // A drain hides a limit. But it would not move calls to a farther zone that it covers too.
         let is_passed_over =
             is_drained(it) && siblings().any(|to| is_drained(to) && to.tier > it.tier && to.share > it.share);
-        (is_limited(it) || is_passed_over) && it.share < cluster / 2.0
+        ((is_limited(it) && !has_its_part(it, stable)) || is_passed_over) && it.share < cluster / 2.0
     })
+}
+
+/// Whether `entry` has most of its part of the calls that nearer tiers leave, and is full only because its tier spills.
+fn has_its_part(entry: &PlannedLocality, plan: &Plan) -> bool {
+    let left: f64 = in_use(plan).filter(|it| it.tier >= entry.tier).map(|it| it.share).sum();
+    let peers = in_use(plan).filter(|it| it.tier == entry.tier && it.locality != entry.locality);
+    let part = f64::from(entry.total) / peers.chain([entry]).map(|it| f64::from(it.total)).sum::<f64>();
+    in_use(plan).any(|it| it.tier > entry.tier) && entry.share > part * left / 2.0
 }
 
 /// Whether a fault keeps its share down.
