@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::caller::Caller;
 use super::replicas::{REPLICAS, others, publisher};
 use super::script::{Fleet, clusters, host_of};
+use crate::history::Event;
 
 tests![
     failing_calls_move_the_plan_of_their_port_alone_and_status_reports_why,
@@ -29,6 +30,7 @@ tests![
     reported_utilization_becomes_a_capacity_in_every_cluster,
     suspend_and_resume_reset_capacity_estimates_without_a_pause,
     cluster_local_calls_stay_and_take_room_from_the_others,
+    calls_that_find_no_endpoint_take_no_room_from_another_port,
     reports_at_one_replica_move_the_clients_of_all,
     a_replica_that_loses_the_publisher_with_the_pods_evaluates_paths_alone_and_hands_over,
 ];
@@ -405,6 +407,26 @@ fn cluster_local_calls_stay_and_take_room_from_the_others() {
     stayed_since(1, &local);
     assert!((caller.share("r0") - 0.2).abs() < 0.06, "240 fit, and 200 cannot move: {}", caller.share("r0"));
     assert_eq!(fleet.get("c1", "/api/v1/services")["totals"]["checkout.shop"]["demand"], 400.0);
+}
+
+fn calls_that_find_no_endpoint_take_no_room_from_another_port() {
+    const ONLY_IN_R2: &str = "{apiVersion: portolan.dev/v1alpha1, kind: TrafficPolicy, metadata: {name: admin, namespace: shop}, \
+        spec: {targetRefs: [{group: '', kind: Service, name: checkout, sectionName: admin}], locality: {allowedRegions: [r2]}}}";
+    for name in ["checkout.shop:81", "checkout.shop.svc.cluster.local:81"] {
+        let mut fleet = Fleet::unwatched(39, REPLICAS.len());
+        fleet.apply(&Event::Port { service: "checkout.shop".to_owned(), cluster: 2, target: None });
+        apply(&mut fleet, "capacity: {requestsPerSecond: 100}, locality: {failback: {holdDown: 1s, ramp: 1s}}");
+        let followers = others(publisher(&fleet));
+        let (caller, _) = (fleet.call(followers[0], PORT), fleet.call(followers[1], name));
+        fleet.pass(seconds(15));
+        assert!(caller.share("r0") < 0.7, "{name}: 240 of 400 fit: {}", caller.share("r0"));
+        fleet.write("c0", ONLY_IN_R2);
+        fleet.until("the calls return", |_| caller.share("r0") == 1.0);
+        assert_eq!(fleet.get("c1", "/api/v1/services")["totals"]["checkout.shop"]["demand"], 400.0, "{name}");
+        fleet.request("c0", "DELETE", "/api/v1/policies/TrafficPolicy/shop/admin", "");
+        fleet.pass(seconds(8));
+        assert!(caller.share("r0") < 0.7, "{name}: {}", caller.share("r0"));
+    }
 }
 
 fn reports_at_one_replica_move_the_clients_of_all() {

@@ -10,7 +10,7 @@ use portolan_topology::policy::ModeDefaults;
 use portolan_topology::view::Liveness;
 use serde::{Deserialize, Serialize};
 
-use super::call::names::{CalledName, ZoneRates};
+use super::call::names::{CalledName, NameRate, ZoneRates};
 use super::core::PlanKey;
 use super::inputs::Inputs;
 use super::served::NameScope;
@@ -30,6 +30,9 @@ pub struct Findings {
     /// How the calls are divided among names. Only predictions read it. Releases before 0.1.3 send none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub names: Vec<(CalledName, ZoneRates)>,
+    /// The demand that is only held, because its calls find no endpoint. It is left out unless several ports are called.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub stranded: Vec<NameRate>,
 }
 
 /// One cluster's path limits and capacity estimates for one port.
@@ -66,7 +69,8 @@ impl AllFindings {
         let services = Arc::make_mut(&mut self.0);
         let clusters = Arc::make_mut(services.entry(service.clone()).or_default());
         let before = clusters.remove(&cluster).unwrap_or_default();
-        let differs = (&before.ports, &before.local_demand) != (&findings.ports, &findings.local_demand);
+        let differs = (&before.ports, &before.local_demand, &before.stranded)
+            != (&findings.ports, &findings.local_demand, &findings.stranded);
         if findings != Findings::default() {
             // Unlike a parsed or collected vector, a clone has no spare capacity.
             clusters.insert(cluster, findings.clone());
@@ -107,6 +111,19 @@ impl AllFindings {
             }
         }
         demand
+    }
+
+    /// The held demand of the service's other ports, by scope and source. It puts no load on the pods of `key`.
+    pub(super) fn stranded(&self, inputs: &Inputs, key: &PlanKey) -> BTreeMap<(NameScope, Locality), f64> {
+        let mut rates = BTreeMap::new();
+        for (cluster, findings) in self.current(inputs, &key.service) {
+            for (zone, name, rate) in findings.stranded.iter().filter(|it| it.1.port.is_some_and(|it| it != key.port)) {
+                if let Some(source) = inputs.topology.locality(cluster, zone.as_ref()) {
+                    *rates.entry((name.scope, source)).or_default() += rate;
+                }
+            }
+        }
+        rates
     }
 
     /// For each locality, the estimate from the most trusted source, and of those the lowest. Every control plane therefore

@@ -56,6 +56,8 @@ pub(super) struct Prepared {
     pub(super) feedback: Feedback,
     /// The demand for the cluster-local name, by source, unless it is in the view.
     pub(super) local_demand: BTreeMap<Locality, f64>,
+    /// The fraction of a source's demand that counts, where the rest calls another port and finds no endpoint.
+    pub(super) counted: BTreeMap<(NameScope, Locality), f64>,
     pub(super) duplicates: Vec<Duplicate>,
     /// The time until the next warm-up step changes these inputs.
     pub(super) changes_in: Option<Duration>,
@@ -216,6 +218,15 @@ impl Planner {
         policy.modes = services().fold(modes, |modes, service| overrides.modes(service, modes));
         let feedback = self.findings.feedback(&self.inputs, key, policy.modes);
         let mut local_demand = self.findings.local_demand(&self.inputs, &key.service);
+        let mut counted = BTreeMap::new();
+        for ((scope, source), stranded) in self.findings.stranded(&self.inputs, key) {
+            let demand = if scope == NameScope::Cluster { &mut local_demand } else { &mut assembled.view.demand };
+            if let Some(rate) = demand.get_mut(&source).filter(|rate| **rate > 0.0) {
+                let fraction = (1.0 - stranded / *rate).max(0.0);
+                *rate *= fraction;
+                counted.insert((scope, source), fraction);
+            }
+        }
         if key.scope == NameScope::Cluster {
             // The plans of the federated name leave room for these calls, so only they count here.
             assembled.view.demand = std::mem::take(&mut local_demand);
@@ -236,7 +247,17 @@ impl Planner {
         });
         let terminating = terminating::fall_back(&mut assembled, &key.client, topology, &policy);
         let listed_regions = listed_regions(&self.inputs, key);
-        Prepared { assembled, policy, feedback, local_demand, duplicates, changes_in, terminating, listed_regions }
+        Prepared {
+            assembled,
+            policy,
+            feedback,
+            local_demand,
+            counted,
+            duplicates,
+            changes_in,
+            terminating,
+            listed_regions,
+        }
     }
 
     /// The requests per second that other clusters are planned to send to each locality of `key`'s port. Calls that enter

@@ -56,7 +56,7 @@ fn encode(findings: &Findings) -> Option<Vec<u8>> {
     let fitting = |findings: &Findings| serde_json::to_vec(findings).ok().filter(|it| it.len() <= MAX_RECORD);
     // Without the names, predictions take the worst case.
     let without_names = |findings: &mut Findings| {
-        findings.names.clear();
+        (findings.names, findings.stranded) = Default::default();
         fitting(findings)
     };
     if let Some(payload) = fitting(&findings).or_else(|| without_names(&mut findings)) {
@@ -72,10 +72,11 @@ fn decode(payload: &[u8]) -> Option<Findings> {
     let findings: Findings = serde_json::from_slice(payload).ok()?;
     let mut limits = findings.ports.iter().flat_map(|port| &port.limits).flat_map(|(_, limits)| limits);
     let mut estimates = findings.ports.iter().flat_map(|port| &port.estimates);
-    let mut rates = findings.names.iter().flat_map(|(_, rates)| rates).chain(&findings.local_demand);
+    let by_zone = findings.names.iter().flat_map(|(_, rates)| rates).chain(&findings.local_demand);
+    let mut rates = by_zone.map(|it| it.1).chain(findings.stranded.iter().map(|it| it.2));
     let valid = limits.all(|(_, limit)| (0.0..=1.0).contains(&limit.share()))
         && estimates.all(|(_, estimate)| (f64::MIN_POSITIVE..=MAX_RATE).contains(&estimate.per_endpoint))
-        && rates.all(|(_, rate)| (0.0..=MAX_RATE).contains(rate));
+        && rates.all(|rate| (0.0..=MAX_RATE).contains(&rate));
     valid.then_some(findings)
 }
 
@@ -88,7 +89,8 @@ mod tests {
         r#""limits":[[{"region":"r","zone":"a","cluster":"c"},[[{"region":"r","zone":"b","cluster":"c"},"#,
         r#"{"state":"degraded","share":0.25}]]]],"#,
         r#""estimates":[[{"region":"r","zone":"a","cluster":"c"},{"perEndpoint":97.5,"source":"learned"}]]}],"#,
-        r#""localDemand":[["a",12.0]],"names":[[{"scope":"cluster","port":80},[["a",7.0]]]]}"#
+        r#""localDemand":[["a",12.0]],"names":[[{"scope":"cluster","port":80},[["a",7.0]]]],"#,
+        r#""stranded":[["a",{"scope":"cluster","port":81},5.0]]}"#
     );
 
     #[test]
@@ -100,9 +102,15 @@ mod tests {
 
     #[test]
     fn a_record_with_an_impossible_figure_is_ignored() {
-        for (valid, invalid) in
-            [("0.25", "1.5"), ("97.5", "0"), ("97.5", "1e300"), ("12.0", "-1"), ("7.0", "-1"), ("12.0", "null")]
-        {
+        for (valid, invalid) in [
+            ("0.25", "1.5"),
+            ("97.5", "0"),
+            ("97.5", "1e300"),
+            ("12.0", "-1"),
+            ("7.0", "-1"),
+            ("5.0", "-1"),
+            ("12.0", "null"),
+        ] {
             assert_eq!(decode(PAYLOAD.replace(valid, invalid).as_bytes()), None, "{invalid}");
         }
     }

@@ -7,14 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use portolan_core::catalog::call::names::CalledName;
+use portolan_core::catalog::call::names::{CalledName, NameRate};
 use portolan_core::catalog::served::NameScope;
 use portolan_federation::exchange::Exchange;
 use portolan_topology::names::{NodeName, ServiceId, ZoneName};
 use portolan_xds::lrs::demand::{DemandKey, Meter, RECALL, Rates};
 use serde::{Deserialize, Serialize};
-
-use super::replicas::NameRate;
 
 /// The topic, and its only key.
 const TOPIC: &str = "held-demand";
@@ -105,9 +103,18 @@ impl Held {
     /// The demand for each name of `service`: what `meter` has, or more if that is held.
     pub(super) fn demand_for(&self, meter: &Meter<CalledName>, service: &ServiceId) -> impl Iterator<Item = NameRate> {
         let metered = meter.demand_for(service).map(|(zone, name, rate)| ((service.clone(), zone, name), rate));
+        at_least(metered.collect(), self.of(service)).into_iter().map(|((_, zone, name), rate)| (zone, name, rate))
+    }
+
+    /// The part of that for which `meter` has no calls at all.
+    pub(super) fn stranded(&self, meter: &Meter<CalledName>, service: &ServiceId) -> Vec<NameRate> {
+        let held = self.of(service).map(|((_, zone, name), rate)| (zone.clone(), name.clone(), rate));
+        held.filter(|(zone, name, _)| meter.demand_for(service).all(|it| (&it.0, &it.1) != (zone, name))).collect()
+    }
+
+    fn of<'a>(&'a self, service: &'a ServiceId) -> impl Iterator<Item = (&'a DemandKey<CalledName>, f64)> {
         let later = self.names.range((service.clone(), None, NameScope::Federation.into())..);
-        let held = later.take_while(|(key, _)| key.0 == *service).map(|(key, rate)| (key, *rate));
-        at_least(metered.collect(), held).into_iter().map(|((_, zone, name), rate)| (zone, name, rate))
+        later.take_while(move |(key, _)| key.0 == *service).map(|(key, rate)| (key, *rate))
     }
 
     /// For the whole cluster.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use portolan_core::catalog::call::Call;
-use portolan_core::catalog::call::names::{self, CalledName, ZoneRates};
+use portolan_core::catalog::call::names::{self, CalledName, NameRate, ZoneRates};
 use portolan_core::catalog::served::Query;
 use portolan_federation::exchange::{Exchange, Message, Role, Snapshot};
 use portolan_topology::estimate::PathStatus;
@@ -43,9 +43,10 @@ pub(super) struct Clients {
     pub(super) local_demand: Vec<(Option<ZoneName>, f64)>,
     /// Requests per second by source zone and name. `None` from an earlier release.
     pub(super) names: Option<Vec<NameRate>>,
+    /// Those of them that are only held.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) stranded: Vec<NameRate>,
 }
-
-pub(super) type NameRate = (Option<ZoneName>, CalledName, f64);
 
 impl Clients {
     fn is_empty(&self) -> bool {

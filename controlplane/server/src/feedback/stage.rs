@@ -477,7 +477,8 @@ impl Stage {
             let queries = own.map(|(call, _)| call.clone()).collect();
             let local_demand = self.local_demand.get(service).cloned().unwrap_or_default();
             let names = Some(self.held_demand.demand_for(&self.names, service).collect());
-            (service.clone(), Clients { queries, local_demand, names })
+            let stranded = self.held_demand.stranded(&self.names, service);
+            (service.clone(), Clients { queries, local_demand, names, stranded })
         });
         self.replicas.share_clients(clients);
         let (mut edits, mut changed) = (Vec::new(), shared);
@@ -548,7 +549,10 @@ impl Stage {
             *local_demand.entry(zone).or_default() += rate;
         }
         let local_demand = local_demand.into_iter().map(|(zone, rate)| (zone, (10.0 * rate).round() / 10.0));
-        Findings { ports: ports.collect(), local_demand: local_demand.collect(), names }
+        let mut stranded = self.held_demand.stranded(&self.names, service);
+        stranded.extend(clients.iter().flat_map(|it| it.stranded.iter().cloned()));
+        stranded.retain(|(_, name, _)| names.iter().any(|(other, _)| other.port != name.port));
+        Findings { ports: ports.collect(), local_demand: local_demand.collect(), names, stranded }
     }
 
     /// The name of a port, and its state if this replica shares it. A follower shares only what it has limited itself.

@@ -36,8 +36,11 @@ impl From<NameScope> for CalledName {
 /// First attempts per second, by source zone.
 pub type ZoneRates = Vec<(Option<ZoneName>, f64)>;
 
+/// First attempts per second from one zone to one name.
+pub type NameRate = (Option<ZoneName>, CalledName, f64);
+
 /// Sums the rates of each name. The only name of its scope gets none: it has all of that demand, and so causes no gossip.
-pub fn summarize(rates: impl Iterator<Item = (Option<ZoneName>, CalledName, f64)>) -> Vec<(CalledName, ZoneRates)> {
+pub fn summarize(rates: impl Iterator<Item = NameRate>) -> Vec<(CalledName, ZoneRates)> {
     let mut sums: BTreeMap<CalledName, BTreeMap<Option<ZoneName>, f64>> = BTreeMap::new();
     rates.for_each(|(zone, name, rate)| *sums.entry(name).or_default().entry(zone).or_default() += rate);
     let summary = |(name, zones): (&CalledName, &BTreeMap<Option<ZoneName>, f64>)| {

@@ -154,7 +154,12 @@ impl<'a> Service<'a> {
         }));
         let is_idle = view.demand.values().chain(self.prepared.local_demand.values()).all(|rate| *rate == 0.0);
         let clients = if is_idle || before.is_none() { self.clients(change) } else { Clients::default() };
-        let calls = if is_idle && partners.is_empty() { Vec::new() } else { self.calls() };
+        let mut calls = if is_idle && partners.is_empty() { Vec::new() } else { self.calls() };
+        // Each leg takes its part of the whole demand.
+        for it in &mut calls {
+            let counted = &it.canary.map_or(&self.prepared, |index| &partners[index]).counted;
+            it.rate /= counted.get(&(it.scope, it.source.clone())).filter(|it| **it > 0.0).unwrap_or(&1.0);
+        }
         self.partners = partners;
         (self.prepared.assembled.view, self.prepared.local_demand, self.prepared.policy.drains) = saved;
         let idle_outcome = if is_idle { self.idle_outcome(&clients, before, change) } else { Outcome::Ok };
