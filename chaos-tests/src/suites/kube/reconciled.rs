@@ -14,6 +14,7 @@ use super::apiserver::{ApiServer, RECONNECTS_WITHIN};
 use super::calls::{RustCalls, plain_bootstrap};
 use super::commands::CommandOutput;
 use super::objects::{Writer, endpoint};
+use super::pair::{self, WITHIN};
 use super::plane::{Plane, Serve};
 use super::pods::Pods;
 use super::policy::{install, merge, object, objects};
@@ -39,6 +40,11 @@ pub(super) fn checks() -> Vec<Check> {
             "policy: a guarded edit is staged, and a harmful one stays reverted",
             Duration::from_secs(180),
             staged,
+        ),
+        Check::lasting(
+            "policy: a config cluster lifts no restriction after the voters have lost their data",
+            Duration::from_secs(180),
+            lost,
         ),
     ]
 }
@@ -312,5 +318,51 @@ async fn staged(lab: Lab) -> anyhow::Result<()> {
     ensure!(stable().await? == "3s", "the deletion was not staged");
     eventually("the deletion completes", SOON, || async { Ok(stable().await.is_err().then_some(())) }).await?;
     calls.stop().await;
+    Ok(())
+}
+
+async fn lost(lab: Lab) -> anyhow::Result<()> {
+    let [mut east, west] = pair::two(&lab, [80, 80], &[]).await?;
+    east.stop().await?;
+    install(&east.client).await?;
+    make_config(&lab)?;
+    east.start(&lab).await?;
+    let policies = objects(&east.client, "TrafficPolicy");
+    let create = async |name: &str, service: &str, fields: Value| {
+        let mut spec = json!({"targetRefs": [{"group": "", "kind": "Service", "name": service}]});
+        merge(&mut spec, fields);
+        anyhow::Ok(policies.create(&PostParams::default(), &object("TrafficPolicy", name, &spec)?).await?)
+    };
+    create("older", "cart", json!({"timeout": "1s"})).await?;
+    // Creation times are whole seconds.
+    tokio::time::sleep(Duration::from_millis(1100)).await;
+    create("conflicted", "cart", json!({"timeout": "2s"})).await?;
+    create("restricted", "checkout", json!({"locality": {"allowedRegions": ["east"]}})).await?;
+    let listed = async |plane: &Plane| {
+        eventually("all policies are stored", WITHIN, || async {
+            let list = plane.ask(&["policy", "list"]).await?;
+            Ok(list["items"].as_array().and_then(|items| <[Value; 3]>::try_from(items.clone()).ok()))
+        })
+        .await
+    };
+    listed(west.plane()?).await?;
+
+    // The last accepted version of an invalid object was in effect, and is lost.
+    let allow = async |region: &str| {
+        let patch = Patch::Merge(json!({"spec": {"locality": {"allowedRegions": [region]}}}));
+        policies.patch("restricted", &PatchParams::default(), &patch).await
+    };
+    allow("eats").await?;
+    east.stop().await?;
+    east.start_anew(&lab).await?;
+    eventually("the other objects are refused with LostRestrictions", WITHIN, || async {
+        Ok(policies.get("older").await?.data["status"].to_string().contains("LostRestrictions").then_some(()))
+    })
+    .await?;
+
+    allow("east").await?;
+    let [conflicted, older, restricted] = listed(east.plane()?).await?.map(|it| it["status"]["revision"].as_u64());
+    ensure!(older.is_some() && restricted == older, "the restriction has revision {restricted:?}, after {older:?}");
+    ensure!(conflicted > older, "the newer policy of a target has revision {conflicted:?}, and the older {older:?}");
     Ok(())
 }

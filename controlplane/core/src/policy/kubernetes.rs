@@ -39,6 +39,11 @@ impl PolicyService {
         Ok(self.write(change, &options, writer()).await?.harms)
     }
 
+    /// Whether the voters have lost restrictions, so that only a [complete](WriteOptions::is_complete) write is accepted.
+    pub fn has_lost_restrictions(&self) -> bool {
+        self.raft().applied().borrow().revision == 0 && self.agreement.check_first_write(None).is_err()
+    }
+
     /// The status of each object by key, as `portolan policy get` shows it.
     pub async fn policy_statuses(&self) -> BTreeMap<String, Value> {
         let statuses = self.read(false, |known| {

@@ -44,6 +44,9 @@ pub struct WriteOptions {
     pub now: bool,
     /// Marks a rollback of this revision, which no guard stages or refuses.
     pub undoes: Option<u64>,
+    /// Marks a write that restores all policies of a config cluster.
+    #[serde(skip)]
+    pub is_complete: bool,
 }
 
 /// The identity behind a write.
@@ -148,7 +151,7 @@ impl PolicyService {
         let before = machine.policy().clone();
         // The annotation that forces a custom resource may be older than the loss, so it is no consent.
         if before.revision == 0 && !(options.force && owner == Owner::Admin) {
-            self.agreement.check_first_write(&owner)?;
+            self.agreement.check_first_write(Some(&owner).filter(|_| options.is_complete))?;
         }
         let (after, edits) = (preview(&before, &change), Edits::new(&before, &change));
         let (mut warnings, mut unforced) = (Vec::new(), Vec::new());

@@ -88,14 +88,14 @@ pub(super) async fn follow(federation: Arc<Federation>, catalog: Arc<LiveCatalog
 
 impl Agreement {
     /// Refuses a group's first write, which would let calls leave their cluster again, while another group has restrictions.
-    /// A config cluster that owns them all is about to write them again.
-    pub(in crate::policy) fn check_first_write(&self, writer: &Owner) -> Result<(), Refusal> {
+    /// Those of the owner whose policies it `restores` do not count.
+    pub(in crate::policy) fn check_first_write(&self, restores: Option<&Owner>) -> Result<(), Refusal> {
         // A replica without a group may be about to join theirs.
         if self.federation.policy().group_policy().borrow().group.is_none() {
             return Ok(());
         }
         let others = Restrictions::of_other_groups(&self.federation).into_iter();
-        let lost = others.filter(|(_, it, _)| *writer == Owner::Admin || it.owner.as_ref() != Some(writer));
+        let lost = others.filter(|(_, it, _)| restores.is_none() || it.owner.as_ref() != restores);
         let clusters = Vec::from_iter(lost.map(|(name, ..)| name.to_string()));
         let Some(first) = clusters.first() else { return Ok(()) };
         let error = format!(

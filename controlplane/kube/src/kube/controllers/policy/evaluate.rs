@@ -1,5 +1,7 @@
 //! Decides whether a Kubernetes policy object is written, already applied or rejected. Pure.
 
+use std::collections::HashSet;
+
 use portolan_core::policy::rollout::RolloutShown;
 use portolan_topology::names::ClusterName;
 use portolan_topology::policy::Owner;
@@ -100,6 +102,23 @@ pub(super) fn in_rollout(object: PolicyObject, candidate: Option<&PolicyObject>,
         Some(_) if shown.is_running() => Evaluation::Not(Verdict::RollingOut(shown.progress())),
         Some(_) => Evaluation::Not(Verdict::refused(REVERTED, &shown.message)),
     }
+}
+
+/// The TrafficPolicies that replace lost ones in one write. That gives them one age, so those that yield to an older one are
+/// left for later writes.
+pub(super) fn without_conflicts(mut oldest_first: Vec<PolicyObject>) -> Vec<PolicyObject> {
+    let mut taken = HashSet::new();
+    oldest_first.retain(|object| {
+        let targets = object
+            .traffic()
+            .into_iter()
+            .flat_map(|it| it.spec.target_refs.iter().map(|target| (it.namespace.clone(), target.clone())));
+        let targets = HashSet::from_iter(targets);
+        let is_free = taken.is_disjoint(&targets);
+        taken.extend(targets);
+        is_free
+    });
+    oldest_first
 }
 
 fn not_config(topology: &Topology, cluster: &ClusterName) -> Verdict {

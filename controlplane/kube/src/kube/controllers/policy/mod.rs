@@ -22,7 +22,9 @@ use portolan_topology::policy::Owner;
 use serde_json::Value;
 use tokio::sync::watch;
 
-use self::evaluate::{Evaluation, FORCE, NOW, PREDICTED_HARM, Read, Verdict, evaluate, gone, in_rollout};
+use self::evaluate::{
+    Evaluation, FORCE, NOW, PREDICTED_HARM, Read, Verdict, evaluate, gone, in_rollout, without_conflicts,
+};
 use super::Context;
 use crate::kube::api::Causes;
 use crate::kube::api::mirror::Mirror;
@@ -132,7 +134,13 @@ impl Writer {
             .chain(drains.objects.values())
             .map(|object| (object.key.as_str(), &**object))
             .collect();
+        // If two policies have the same target, the older one wins.
+        let mut oldest_first: Vec<_> = objects.iter().collect();
+        oldest_first.sort_by_key(|(_, object)| object.created);
         let topology = self.context.topology.borrow().clone();
+        if policies.synced && topology.is_config(&self.context.cluster) && self.context.policy.has_lost_restrictions() {
+            self.restore(oldest_first.iter().map(|(_, object)| **object)).await;
+        }
         let set = self.context.policy.raft().applied().borrow().clone();
         let cluster = &self.context.cluster;
         let mut rollouts = self.context.policy.rollouts();
@@ -143,9 +151,6 @@ impl Writer {
         let staged = BTreeMap::from_iter(edits);
         let mut verdicts = BTreeMap::new();
         let mut writes = Writes::default();
-        // If two policies have the same target, the older one wins.
-        let mut oldest_first: Vec<_> = objects.iter().collect();
-        oldest_first.sort_by_key(|(_, object)| object.created);
         for (key, object) in oldest_first {
             let read = self.context.policy.read_object(key, &object.document);
             let read: Read = read.map_err(|refusal| Verdict::refused(refusal.reason(), refusal.to_string()));
@@ -187,6 +192,20 @@ impl Writer {
         let statuses = self.context.policy.policy_statuses().await;
         for (key, object) in objects {
             self.publish_status(object, &verdicts[key], statuses.get(key)).await;
+        }
+    }
+
+    /// Writes the TrafficPolicies together, because calls may leave their cluster from the first write on. If one is invalid,
+    /// it writes none: the version that was in effect may have had a restriction.
+    async fn restore(&self, oldest_first: impl Iterator<Item = &Object>) {
+        let policy = &self.context.policy;
+        let read = oldest_first.filter(|it| it.kind != "Drain").map(|it| policy.read_object(&it.key, &it.document));
+        let Some(objects) = read.collect::<Result<Vec<_>, _>>().ok().filter(|it| !it.is_empty()) else { return };
+        let options = WriteOptions { is_complete: true, ..WriteOptions::default() };
+        // Each object then reports the refusal of its own write.
+        if let Err(error) = policy.write_for_kubernetes(PolicyChange::Apply(without_conflicts(objects)), options).await
+        {
+            tracing::debug!(%error, "cannot write the lost policies again");
         }
     }
 
