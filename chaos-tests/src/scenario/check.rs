@@ -4,11 +4,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use portolan_topology::diagnostic::{Report, Span};
-use portolan_topology::document::{List, Spanned};
+use portolan_topology::document::{Document, List, Spanned};
 use portolan_topology::names::ServiceId;
 use portolan_topology::policy;
 use portolan_topology::topology::Topology;
-use serde_json::json;
 
 use super::document as doc;
 use super::expectations::Expectations;
@@ -16,6 +15,7 @@ use super::experiment::{Capacity, Change, ClientGroup, Demand, Event, Experiment
 use super::fault::Faults;
 use super::model::{Action, Target};
 use super::needs::{self, Boundaries};
+use super::policies::{Policies, retried};
 use super::roles::{Roles, service};
 use super::{job, route};
 use crate::clients::Kind;
@@ -34,9 +34,10 @@ const MOST_REPLICAS: u16 = 5;
 /// The default queue length of a backend with finite capacity.
 const QUEUE: u16 = 10;
 
-/// Validates `file`. A non-empty `kinds` overrides its client kinds. With `fit`, the topology's boundaries, its rates are raised
+/// Validates `file`, which was read from `source`. A non-empty `kinds` overrides its client kinds. With `fit`, the topology's boundaries, its rates are raised
 /// as needed. Returns `None` only after reporting an error.
 pub(super) fn check(
+    source: &Document,
     file: doc::File,
     topology: &Topology,
     kinds: &[Kind],
@@ -67,12 +68,10 @@ pub(super) fn check(
             group.scale = named.len() as f64 / group.kinds.len() as f64;
         }
     }
-    let retried = retried(&spec.clients, report);
-    let document = |policy, report: &mut Report| policy_document(policy, &ids, &retried, &roles, report);
-    let mut policies: Vec<String> = spec.policies.iter().filter_map(|policy| document(policy, report)).collect();
-    policies_for_retries(&retried, &mut policies);
+    let policies = Policies { source, services: &ids, retried: retried(&spec.clients, report), roles: &roles };
+    let initial_policies = policies.initial(&spec.policies, report);
     let routes = route::all(&spec.routes, &services, report);
-    let steps = steps(&spec.steps, &services, &retried, &roles, duration, report);
+    let steps = steps(&spec.steps, &services, &policies, &roles, duration, report);
     let (name, duration, detect) = (name?, duration?, detect?);
     let whole = steps.len() == spec.steps.len() && services.len() == spec.services.len();
     let mut scenario = Experiment {
@@ -82,7 +81,7 @@ pub(super) fn check(
         replicas: spec.replicas.map_or(1, |replicas| *replicas),
         rtt: spec.rtt,
         networks: spec.networks,
-        policies,
+        policies: initial_policies,
         routes,
         block_peers: spec.block == doc::Block::Peers,
         detect,
@@ -308,7 +307,7 @@ fn clients(
 fn steps(
     list: &[Spanned<doc::Step>],
     services: &[ServiceSpec],
-    retried: &BTreeSet<ServiceId>,
+    policies: &Policies<'_>,
     roles: &Roles<'_>,
     duration: Option<Duration>,
     report: &mut Report,
@@ -334,7 +333,7 @@ fn steps(
             }
             previous = at;
         }
-        let action = action(raw, &checked, services, retried, roles, report);
+        let action = action(raw, &checked, services, policies, roles, report);
         if let (Some(name), Some(at), Some(action)) = (name, at, action) {
             checked.push(Event { name, at, action });
         }
@@ -346,7 +345,7 @@ fn action(
     step: &Spanned<doc::Step>,
     earlier: &[Event],
     services: &[ServiceSpec],
-    retried: &BTreeSet<ServiceId>,
+    policies: &Policies<'_>,
     roles: &Roles<'_>,
     report: &mut Report,
 ) -> Option<Change> {
@@ -374,7 +373,7 @@ fn action(
         actions.push(roles.scope(&undrain.scope, report).map(|scope| Action::Undrain { scope }));
     }
     if let Some(policy) = &step.policy {
-        actions.push(policy_document(policy, &ids, retried, roles, report).map(|document| Action::Policy { document }));
+        actions.push(policies.document(policy, report).map(|document| Action::Policy { document }));
     }
     if let Some(scale) = &step.scale {
         actions.push(self::scale(scale, &ids, services, report));
@@ -492,80 +491,6 @@ fn scale_up(
     }
     let scope = optional(raw.scope.as_ref(), |text| roles.scope(text, report))?;
     Some(Change::ScaleUp { service: id, scope, from: *raw.from, ready_after: time(&raw.ready_after, report)? })
-}
-
-/// Wraps a scenario's `spec` in a TrafficPolicy document. The name is derived from the target, so that a later policy
-/// for the same target replaces the earlier one.
-fn policy_document(
-    spec: &Spanned<serde_json::Value>,
-    ids: &[ServiceId],
-    retried: &BTreeSet<ServiceId>,
-    roles: &Roles<'_>,
-    report: &mut Report,
-) -> Option<String> {
-    let mut value = spec.value.clone();
-    roles.substitute(&mut value, spec.span, report);
-    let target = value.get("targetRefs").and_then(|targets| targets.get(0)).cloned().unwrap_or_default();
-    let text = |field: &str| target.get(field).and_then(serde_json::Value::as_str);
-    let service = match (text("kind"), text("name")) {
-        (Some("Service"), Some(name)) => ids.iter().find(|id| id.name() == name),
-        (Some("Namespace"), Some(name)) => ids.iter().find(|id| id.namespace() == name),
-        _ => None,
-    };
-    let (Some(service), Some(name)) = (service, text("name")) else {
-        report
-            .error(spec.span, "the policy targets no service of this scenario")
-            .expected("`targetRefs` that name a Service or Namespace from `services`");
-        return None;
-    };
-    if let Some(fields) = value.as_object_mut().filter(|_| retried.contains(service)) {
-        fields.entry("retry").or_insert_with(|| json!({}));
-    }
-    let document = policy_yaml(name, service.namespace(), &value);
-    if let Err(refused) = policy::document::parse_model("the policy", &document, Some(roles.topology())) {
-        for error in refused.iter() {
-            report.error(spec.span, error.message.clone()).expected.clone_from(&error.expected);
-        }
-        return None;
-    }
-    Some(document)
-}
-
-/// A TrafficPolicy as JSON, which is YAML too.
-fn policy_yaml(name: &str, namespace: &str, spec: &serde_json::Value) -> String {
-    json!({
-        "apiVersion": super::API_VERSION,
-        "kind": "TrafficPolicy",
-        "metadata": {"name": format!("chaos-{name}"), "namespace": namespace},
-        "spec": spec,
-    })
-    .to_string()
-}
-
-/// The services whose clients retry. Retries are set by a service's policy, so all of its clients must agree.
-fn retried(list: &[doc::Clients], report: &mut Report) -> BTreeSet<ServiceId> {
-    for raw in list {
-        if list.iter().any(|other| *other.service == *raw.service && other.retries != raw.retries) {
-            report
-                .error(raw.service.span, format!("some clients of `{}` retry and others do not", *raw.service))
-                .expected(
-                    "the same `retries` for all clients of a service, because retries are set by its TrafficPolicy",
-                );
-        }
-    }
-    list.iter().filter(|raw| raw.retries).filter_map(|raw| raw.service.parse().ok()).collect()
-}
-
-/// Policies for services whose clients retry and that no policy of the scenario names.
-fn policies_for_retries(retried: &BTreeSet<ServiceId>, policies: &mut Vec<String>) {
-    for service in retried {
-        let name = service.name();
-        let spec = json!({"targetRefs": [{"group": "", "kind": "Service", "name": name}], "retry": {}});
-        let begins = format!("\"name\":\"chaos-{name}\",\"namespace\":\"{}\"", service.namespace());
-        if !policies.iter().any(|policy| policy.contains(&begins)) {
-            policies.push(policy_yaml(name, service.namespace(), &spec));
-        }
-    }
 }
 
 /// Parses a duration such as `5s`, `62ms` or `1m30s`. Returns `None` after reporting an error.

@@ -13,6 +13,7 @@ mod fault;
 mod job;
 mod model;
 mod needs;
+mod policies;
 mod roles;
 mod route;
 
@@ -98,7 +99,7 @@ impl Experiment {
         let mut report = document.report();
         let scenario = document
             .read_into::<document::File>(Fields::Known, &mut report)
-            .and_then(|file| check::check(file, topology, kinds, fit, &mut report));
+            .and_then(|file| check::check(&document, file, topology, kinds, fit, &mut report));
         report.finish()?;
         let unreadable = || Source::new(file, text).refuse(document.span(), "the scenario cannot be parsed");
         scenario.ok_or_else(unreadable)

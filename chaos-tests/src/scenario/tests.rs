@@ -159,6 +159,21 @@ fn a_policy_gets_its_namespace_and_the_names_of_roles() {
 }
 
 #[test]
+fn an_error_in_a_policy_points_at_its_field() {
+    let target = "targetRefs: [{group: '', kind: Service, name: checkout}]";
+    let listed = |field: &str| {
+        refusal("  duration: 50s", &format!("  policies:\n    - {target}\n      {field}\n  duration: 50s"))
+    };
+    let misspelled = listed("timout: 1s");
+    assert!(misspelled.starts_with("s.yaml:13:7: unknown field `timout`"), "{misspelled}");
+    assert!(misspelled.ends_with("did you mean `timeout`?"), "{misspelled}");
+    let nested = listed("locality:\n        allowedRegions: [us-east, us-wst]");
+    assert!(nested.starts_with("s.yaml:14:35: ") && nested.ends_with("did you mean `us-west`?"), "{nested}");
+    let in_step = refusal("restart: {scope: $lost}", &format!("policy: {{{target},\n       timeout: soon}}"));
+    assert!(in_step.starts_with("s.yaml:11:17: "), "{in_step}");
+}
+
+#[test]
 fn errors_have_a_position_what_was_expected_and_a_suggestion() {
     let refusals = [
         refusal("{name: good}", "{name: Good}"),

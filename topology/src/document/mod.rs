@@ -181,6 +181,14 @@ impl Document {
         (!matches!(node.value, node::Value::Null)).then_some(node.span)
     }
 
+    /// The position here of `span` in `copy`, whose `spec` was made from the mapping at `origin`. Falls back to `origin`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn original_span(&self, origin: Span, copy: &Self, span: Span) -> Span {
+        let nodes = self.root.mapping_at(origin).zip(copy.root.get("spec"));
+        nodes.and_then(|(own, copy)| own.original_span(copy, span)).unwrap_or(origin)
+    }
+
     /// Warns of each of `fields` that is written under `spec` without a value, as a template leaves it. Each comes with
     /// what its absence means.
     pub(crate) fn warn_of_empty(&self, fields: &[(&str, &str)], report: &mut Report) {

@@ -73,6 +73,32 @@ impl Node {
             _ => None,
         }
     }
+
+    /// Its items, or its keys and their values, each with an index or a key that tells it from the others.
+    fn children(&self) -> Vec<((usize, &str), &Self)> {
+        match &self.value {
+            Value::List(items) => items.iter().enumerate().map(|(index, item)| ((index, ""), item)).collect(),
+            Value::Mapping(entries) => {
+                entries.iter().flat_map(|(key, value)| [((0, key.name()), &key.0), ((1, key.name()), value)]).collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    /// The outermost mapping that begins at `span`.
+    pub(super) fn mapping_at(&self, span: Span) -> Option<&Self> {
+        let is_found = self.span == span && matches!(self.value, Value::Mapping(_));
+        if is_found { Some(self) } else { self.children().into_iter().find_map(|(_, it)| it.mapping_at(span)) }
+    }
+
+    /// The position in this node of what lies at `span` in a `copy` of it.
+    pub(super) fn original_span(&self, copy: &Self, span: Span) -> Option<Span> {
+        let own = self.children();
+        let within = copy.children().into_iter().find_map(|(name, copy)| {
+            own.iter().find(|(own, _)| *own == name).and_then(|(_, own)| own.original_span(copy, span))
+        });
+        within.or((copy.span == span).then_some(self.span))
+    }
 }
 
 pub(super) fn span_of(location: Location) -> Span {
