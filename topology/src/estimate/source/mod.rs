@@ -216,6 +216,8 @@ impl Paths {
             if (Recovery { to, scope, others: &self.paths, rate: self.rate }).advance(&mut path) {
                 findings.relieved.insert(to.clone());
             }
+            // A trial ends with the limit that it was to lift.
+            self.shift.iter_mut().filter(|_| path.avoided.is_none()).for_each(|shift| _ = shift.sampled.remove(to));
             self.paths.insert(to.clone(), path);
         }
     }

@@ -343,3 +343,23 @@ fn a_shared_failure_of_many_quiet_services_is_no_fault_of_the_zone() {
         });
     }
 }
+
+#[test]
+fn the_last_working_region_hangs_twice_beside_one_that_fails_some_calls() {
+    each_seed_and(&[3], |seed| {
+        let mut world = World::standard(25.0, seed).with_callers(0, 2, 25.0);
+        world.zones[..2].iter_mut().for_each(|zone| zone.ready = 0);
+        let mut run = lagging(world);
+        run.run(20.0).world.zones[2..4].iter_mut().for_each(|zone| zone.fault.errors = 0.3);
+        run.run(13.0);
+        for _ in 0..2 {
+            run.run(7.0).world.links.insert((0, 2), Fault { dropped: true, ..Fault::default() });
+            run.run(3.0).world.links.clear();
+        }
+        expect!(run, run.run(37.0).success(58.0..90.0), >= 0.99);
+        for zone in [4, 5] {
+            expect!(run, run.fraction(65.0..90.0, |calls| calls.by_zone[zone]), >= 0.4);
+        }
+        Ok(())
+    });
+}
