@@ -67,6 +67,8 @@ pub(super) struct Measured {
     /// The least load in each part of the time that a proof takes, newest first, and when the newest began.
     carried: ([f32; 5], Duration),
     proven: (f64, Duration),
+    /// Its mean load without trouble, and the seconds that this covers. The baselines of its paths are of the same time.
+    pub(super) usual: (f64, f64),
     /// The calls served, their moving average, and its recent maximum.
     latest: f64,
     served: f64,
@@ -222,6 +224,11 @@ impl Measured {
         }
         if self.served >= self.best.0 || now > self.best.1 + WINDOW {
             self.best = (self.served, now);
+        }
+        if !inflow.troubled && !elapsed.is_zero() {
+            let (elapsed, (mean, covered)) = (elapsed.min(REPORTED).as_secs_f64(), &mut self.usual);
+            *covered = (*covered + elapsed).min(MEMORY.as_secs_f64());
+            *mean += (self.load - *mean) * elapsed / *covered;
         }
         let (loads, since) = &mut self.carried;
         loads[0] = if inflow.troubled { 0.0 } else { loads[0].min(self.load as f32) };

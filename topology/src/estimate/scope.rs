@@ -133,7 +133,8 @@ impl Scope<'_> {
         let accepted = (capacity.served() * weight).max(latest.issued - latest.failed);
         // In a queue, latency is inversely proportional to the idle capacity.
         let idle = |load: f64| (1.0 - load * weight / full).max(0.05);
-        let delay = path.usual(Counts::default()).without_streams() * (idle(capacity.proven()) / idle(load) - 1.0);
+        let usual_load = capacity.measured.usual.0.min(capacity.proven());
+        let delay = path.usual(Counts::default()).duration() * (idle(usual_load) / idle(load) - 1.0);
         let fits = match suspect.fails() {
             // The first reports may cover only part of a surge, and the planner waits for the others.
             true => self.now < suspect.since + PERSISTENCE && self.are_queued(destination, latest),

@@ -211,6 +211,24 @@ fn no_trial_competes_with_a_spill_by_configured_capacity() {
     });
 }
 
+/// The load is proven long before latency has risen enough to notice.
+#[test]
+fn no_trial_begins_as_load_grows_to_its_target() {
+    each_seed(|seed| {
+        let world = World::new(&[&[10, 10]], &[], seed).with_callers(0, 1, 200.0).with_callers(1, 1, 200.0);
+        let (mut run, mut limited) = (with_queue(world, 0.1), 0.0);
+        run.policy.capacity = Some(Capacity::RequestsPerSecond(100.0));
+        run.run_with(120.0, |run| {
+            let rate = (200.0 + 30.0 * (run.time() - 60.0)).clamp(200.0, 830.0);
+            run.world.callers.iter_mut().for_each(|caller| caller.rate = rate);
+            queue_by_load(&mut run.world);
+            limited += if run.feedback.limits.is_empty() { 0.0 } else { DT };
+        });
+        expect!(run, limited, == 0.0);
+        Ok(())
+    });
+}
+
 #[test]
 fn a_fault_that_comes_with_such_a_spill_still_moves_calls() {
     for fault in [Fault { delay: 0.6, ..SLOW }, failing(0.3)] {
