@@ -30,16 +30,24 @@ impl PolicyService {
         change: PolicyChange,
         options: WriteOptions,
     ) -> Result<Vec<String>, Refusal> {
-        let owner = Owner::Kubernetes(self.cluster.clone());
-        let by = owner.to_string();
-        let writer = || Writer { owner: owner.clone(), by: by.clone(), token: None };
         // Dry run first: an object with another owner is retried every few seconds, and must not load the Raft leader.
         let dry_run = WriteOptions { dry_run: true, ..options.clone() };
-        self.write(change.clone(), &dry_run, writer()).await?;
-        Ok(self.write(change, &options, writer()).await?.harms)
+        self.write(change.clone(), &dry_run, self.kubernetes()).await?;
+        Ok(self.write(change, &options, self.kubernetes()).await?.harms)
     }
 
-    /// Whether the voters have lost restrictions, so that only a [complete](WriteOptions::is_complete) write is accepted.
+    /// Writes this cluster's `policies` together, in place of those that the voters have lost.
+    pub async fn restore_for_kubernetes(&self, policies: Vec<PolicyObject>) -> Result<(), Refusal> {
+        let (change, options) = (PolicyChange::Apply(policies), WriteOptions::default());
+        self.write_or_restore(change, &options, self.kubernetes(), true).await.map(drop)
+    }
+
+    fn kubernetes(&self) -> Writer {
+        let owner = Owner::Kubernetes(self.cluster.clone());
+        Writer { by: owner.to_string(), owner, token: None }
+    }
+
+    /// Whether the voters have lost restrictions, so that only [`Self::restore_for_kubernetes`] can write.
     pub fn has_lost_restrictions(&self) -> bool {
         self.raft().applied().borrow().revision == 0 && self.agreement.check_first_write(None).is_err()
     }

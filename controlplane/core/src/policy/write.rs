@@ -44,9 +44,6 @@ pub struct WriteOptions {
     pub now: bool,
     /// Marks a rollback of this revision, which no guard stages or refuses.
     pub undoes: Option<u64>,
-    /// Marks a write that restores all policies of a config cluster.
-    #[serde(skip)]
-    pub is_complete: bool,
 }
 
 /// The identity behind a write.
@@ -129,9 +126,20 @@ impl PolicyService {
         options: &WriteOptions,
         writer: Writer,
     ) -> Result<Written, Refusal> {
+        self.write_or_restore(change, options, writer, false).await
+    }
+
+    /// A write that `restores` has all policies of its owner, and may replace lost ones.
+    pub(super) async fn write_or_restore(
+        &self,
+        change: PolicyChange,
+        options: &WriteOptions,
+        writer: Writer,
+        restores: bool,
+    ) -> Result<Written, Refusal> {
         self.check_writer()?;
         for _ in 0..ATTEMPTS {
-            if let Some(written) = self.try_write(change.clone(), options, writer.clone()).await? {
+            if let Some(written) = self.try_write(change.clone(), options, writer.clone(), restores).await? {
                 return Ok(written);
             }
         }
@@ -144,6 +152,7 @@ impl PolicyService {
         change: PolicyChange,
         options: &WriteOptions,
         writer: Writer,
+        restores: bool,
     ) -> Result<Option<Written>, Refusal> {
         let (Writer { owner, by, token }, at) = (writer, self.now());
         let policy = self.raft();
@@ -151,7 +160,7 @@ impl PolicyService {
         let before = machine.policy().clone();
         // The annotation that forces a custom resource may be older than the loss, so it is no consent.
         if before.revision == 0 && !(options.force && owner == Owner::Admin) {
-            self.agreement.check_first_write(Some(&owner).filter(|_| options.is_complete))?;
+            self.agreement.check_first_write(restores.then_some(&owner))?;
         }
         let (after, edits) = (preview(&before, &change), Edits::new(&before, &change));
         let (mut warnings, mut unforced) = (Vec::new(), Vec::new());

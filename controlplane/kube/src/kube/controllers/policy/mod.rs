@@ -201,10 +201,8 @@ impl Writer {
         let policy = &self.context.policy;
         let read = oldest_first.filter(|it| it.kind != "Drain").map(|it| policy.read_object(&it.key, &it.document));
         let Some(objects) = read.collect::<Result<Vec<_>, _>>().ok().filter(|it| !it.is_empty()) else { return };
-        let options = WriteOptions { is_complete: true, ..WriteOptions::default() };
         // Each object then reports the refusal of its own write.
-        if let Err(error) = policy.write_for_kubernetes(PolicyChange::Apply(without_conflicts(objects)), options).await
-        {
+        if let Err(error) = policy.restore_for_kubernetes(without_conflicts(objects)).await {
             tracing::debug!(%error, "cannot write the lost policies again");
         }
     }
