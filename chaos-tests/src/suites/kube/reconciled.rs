@@ -333,9 +333,13 @@ async fn lost(lab: Lab) -> anyhow::Result<()> {
         merge(&mut spec, fields);
         anyhow::Ok(policies.create(&PostParams::default(), &object("TrafficPolicy", name, &spec)?).await?)
     };
-    create("older", "cart", json!({"timeout": "1s"})).await?;
+    let older = create("older", "cart", json!({"timeout": "1s"})).await?;
     // Creation times are whole seconds.
-    tokio::time::sleep(Duration::from_millis(1100)).await;
+    let created = older.metadata.creation_timestamp.context("the object has no creation time")?.0.as_second();
+    eventually("a new object would be younger", WITHIN, || async {
+        Ok((Timestamp::now().as_second() > created).then_some(()))
+    })
+    .await?;
     create("conflicted", "cart", json!({"timeout": "2s"})).await?;
     create("restricted", "checkout", json!({"locality": {"allowedRegions": ["east"]}})).await?;
     let listed = async |plane: &Plane| {
