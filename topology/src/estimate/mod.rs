@@ -170,14 +170,15 @@ impl Estimator {
         });
     }
 
-    /// The paths whose state is not the one that was last returned.
+    /// The paths whose state, or whether it is enforced, has changed since it was last returned.
     fn transitions(&mut self, now: Duration) -> Vec<PathStatus> {
         let mut transitions = Vec::new();
         let troubled = self.sources.iter().filter(|(_, source)| source.has_trouble());
         for (from, (to, path)) in troubled.flat_map(|(from, source)| std::iter::repeat(from).zip(&source.paths)) {
             let status = self.sources[from].status(from, to, self.modes, now);
             match (status, path.logged.as_deref()) {
-                (Some(status), Some(logged)) if status.state == logged.0.state => {}
+                (Some(status), Some(logged))
+                    if (status.state, status.enforced) == (logged.0.state, logged.0.enforced) => {}
                 (Some(status), _) => transitions.push(status),
                 (None, Some((logged, at))) => transitions.push(PathStatus {
                     state: PathState::Healthy,

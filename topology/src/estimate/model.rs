@@ -136,7 +136,7 @@ pub struct Outcome {
     pub changed: bool,
     /// The destinations to probe now, unless a probe of them is already running.
     pub probe: BTreeSet<Locality>,
-    /// The paths whose state changed, for the log.
+    /// The paths whose state changed, or began or ceased to be enforced, for the log.
     pub transitions: Vec<PathStatus>,
 }
 

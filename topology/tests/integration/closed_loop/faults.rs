@@ -331,3 +331,15 @@ fn slowness_moves_only_as_many_calls_as_fit() {
         Ok(())
     });
 }
+
+/// One pod would explain the errors, so the trial begins long after the suspicion.
+#[test]
+fn the_log_says_when_a_suspect_path_starts_to_lose_calls() {
+    each_seed(|seed| {
+        let mut run = warm(World::new(&[&[10, 10]], &[], seed).with_callers(0, 1, 300.0));
+        run.world.zones[0].fault = failing(0.1);
+        let suspect = run.run(30.0).transitions.iter().filter(|(_, it)| it.state == PathState::Suspect);
+        expect!(run, Vec::from_iter(suspect.map(|(_, it)| it.enforced).take(2)), == [false, true]);
+        Ok(())
+    });
+}
