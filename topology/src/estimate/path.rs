@@ -42,6 +42,8 @@ pub(super) struct Path {
     released: Option<Duration>,
     pub(super) bursts: Bursts,
     pub(super) suspect: Option<Suspect>,
+    /// When planned load last explained its symptom.
+    pub(super) explained: Option<Duration>,
     /// Set while its destination is limited on the evidence of many services.
     pub(super) covered: Option<Box<Covered>>,
     pub(super) reach: Reach,
@@ -102,6 +104,11 @@ impl Path {
     /// Its symptom, if that is errors.
     pub(super) fn errors(&self) -> Option<Symptom> {
         self.suspect.filter(Suspect::fails).map(|it| it.symptom)
+    }
+
+    /// Whether its `suspect` calls have gone on since planned load last explained them.
+    pub(super) fn is_unexplained(&self, suspect: &Suspect) -> bool {
+        self.explained.is_none_or(|at| at < suspect.since || suspect.symptom.shows_in(self.history.since(at)) >= HINT)
     }
 
     /// The share that limits on other paths have moved to it.

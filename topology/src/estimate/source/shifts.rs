@@ -88,6 +88,11 @@ impl Paths {
     /// Starts a shift for the worst symptom among the paths in use.
     pub(super) fn consider_shift(&mut self, scope: &Scope<'_>) {
         let now = scope.now;
+        for (to, path) in self.paths.iter_mut() {
+            if path.suspect.is_some_and(|suspect| scope.is_planned_load(to, path, &suspect)) {
+                path.explained = Some(now);
+            }
+        }
         let is_used = |path: &Path| {
             let has_verdict =
                 path.covered.as_ref().is_some_and(|it| it.zone.state != PathState::Suspect && it.is_enforced);
@@ -116,7 +121,7 @@ impl Paths {
                 scope.planned(to).is_some_and(|it| matches!(it.because, Reason::Ramping { to, .. } if to < it.share));
             is_enforced
                 && (suspect.fails() || !is_draining)
-                && (path.is_down(now) || !scope.is_planned_load(to, path, suspect))
+                && (path.is_down(now) || path.is_unexplained(suspect))
                 && (now >= suspect.since + EJECTION
                     || !direct.is_some_and(|it| suspect.symptom.fits_one_endpoint(it.ready)))
                 && self.relapse.as_ref().is_none_or(|relapse| relapse.allows(suspect, to, path, scope))

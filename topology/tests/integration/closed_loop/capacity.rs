@@ -211,6 +211,26 @@ fn no_trial_competes_with_a_spill_by_configured_capacity() {
     });
 }
 
+/// The calls that queued are still in the window when the load that explains them has gone.
+#[test]
+fn no_trial_begins_as_a_surge_ends() {
+    for after in [2.0, 4.0, 10.0, 20.0] {
+        each_seed(|seed| {
+            let (mut run, mut limited) = (surge_beyond_configured_capacity(seed), 0.0);
+            let ends = run.time() + after;
+            run.run_with(after + 15.0, |run| {
+                if run.time() == ends {
+                    run.world.callers[..2].iter_mut().for_each(|caller| caller.rate /= 3.0);
+                }
+                queue_by_load(&mut run.world);
+                limited += if run.feedback.limits.is_empty() { 0.0 } else { DT };
+            });
+            expect!(run, limited, == 0.0);
+            Ok(())
+        });
+    }
+}
+
 /// The load is proven long before latency has risen enough to notice.
 #[test]
 fn no_trial_begins_as_load_grows_to_its_target() {
