@@ -72,11 +72,14 @@ impl Scope<'_> {
         self.context.destinations.get(destination).and_then(|it| it.probe).is_some_and(|probe| probe.answered)
     }
 
+    /// How long the service's calls may usually take, in seconds. A few reports can miss all of its open calls.
+    pub(super) fn latency(&self) -> f64 {
+        self.service.without_streams().max((HINT / self.service.issued).min(PRIOR_LATENCY / 2.0))
+    }
+
     /// Whether these `calls` to `destination` wait far longer than the service's calls do.
     pub(super) fn are_queued(&self, destination: &Locality, calls: Counts) -> bool {
-        let typical =
-            if self.service.issued < SUSPICION { PRIOR_LATENCY / 2.0 } else { self.service.without_streams() };
-        let round_trip = self.round_trip(destination);
+        let (typical, round_trip) = (self.latency(), self.round_trip(destination));
         let usual = 1.5 * (typical + round_trip);
         // Refused calls do not wait.
         let accepted = Counts { issued: (calls.issued - calls.failed).max(calls.issued / 2.0), ..calls };

@@ -213,7 +213,7 @@ impl Paths {
             let is_load = now < path.gained + LASTING || path.suspect.is_some_and(|it| now >= it.since + LASTING);
             if is_free && is_load && displaced > SAMPLE && path.cap().is_none() && scope.is_beyond_proof(to) && queues()
             {
-                let usual = Counts::at(Signal::Latency, scope.service.without_streams(), 1.0);
+                let usual = Counts::at(Signal::Latency, scope.latency(), 1.0);
                 let evidence = calls.against(usual, Signal::Latency).evidence();
                 let mut avoided = Avoided::new(evidence, now, path.share, scope.generation(to));
                 avoided.hold(path.share - (path.share * scope.excess(to)).clamp(0.25 * displaced, 0.8 * displaced));

@@ -1,6 +1,6 @@
 //! Zone faults combined with noise. Traffic must leave the zone in time, and not return while the zone is faulty.
 
-use portolan_topology::estimate::ClientKind;
+use portolan_topology::estimate::{ClientKind, PathState};
 use portolan_topology::feedback::Mode;
 
 use super::faults::{SLOW, failed_over, failing};
@@ -169,6 +169,23 @@ fn a_failover_region_slows_within_seconds_of_the_first_calls() {
         run.run(40.0);
         expect!(run, left_after(&run, 6.0, 4), <= 20.0);
         expect!(run, most_since(&run, 42.0, 4), <= 0.2);
+        Ok(())
+    });
+}
+
+/// Evenly paced calls can all end before each report, so that the baseline has no latency at all.
+#[test]
+fn the_zone_slows_after_reports_that_caught_no_open_call() {
+    each_seed(|seed| {
+        let mut run = lagging(World::standard(10.0, seed).with_callers(0, 2, 10.0));
+        run.world.callers.iter_mut().for_each(|caller| caller.edit = |sample| sample.in_progress = 0);
+        run.run(8.0).world.zones[0].fault = SLOW;
+        for caller in &mut run.world.callers {
+            caller.edit = |_| {};
+            caller.rate = 25.0;
+        }
+        let of_neighbor = run.run(40.0).transitions.iter().filter(|(_, it)| it.source != it.destination);
+        expect!(run, of_neighbor.filter(|(_, it)| it.state == PathState::Degraded).count(), == 0);
         Ok(())
     });
 }
