@@ -163,6 +163,11 @@ impl LoadReports {
                 tracing::warn!(?client, cluster = ?stats.cluster_name, "ignoring load reports with impossible figures");
             }
         };
+        // A client that miscounts is not believed where its figures are small enough to be true.
+        if let Some(stats) = request.cluster_stats.iter().find(|it| is_miscounted(it)) {
+            reject(stats);
+            return Vec::new();
+        }
         let known = LazyCell::new(|| (self.known)());
         let mut valid = Vec::new();
         for stats in request.cluster_stats.iter().filter(|it| !is_own(Kind::Cds, &it.cluster_name)) {
@@ -241,6 +246,15 @@ fn interval(stats: &ClusterStats) -> Option<Duration> {
 
 fn is_possible(calls: u64, interval: Duration) -> bool {
     calls as f64 <= MAX_RATE * interval.as_secs_f64()
+}
+
+/// Whether `stats` has more calls than a client can make. A very short interval does not count against it.
+fn is_miscounted(stats: &ClusterStats) -> bool {
+    let localities = stats.upstream_locality_stats.iter();
+    let calls =
+        localities.map(|it| it.total_issued_requests.max(it.total_successful_requests).max(it.total_error_requests));
+    let calls = calls.fold(stats.total_dropped_requests, u64::saturating_add);
+    !is_possible(calls, interval(stats).unwrap_or_default().max(INTERVAL))
 }
 
 /// Whether a real client could have measured `report` with the server metrics that it `reported`.

@@ -152,6 +152,27 @@ async fn absurd_reports_are_ignored_and_counted() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn an_impossible_count_of_calls_discredits_the_rest_of_its_report() {
+    let (plane, _ads, _) = Plane::serving(Kind::Eds).await;
+    let reports = Reports::open(&plane, node("", "a")).await;
+    let of_zones = |calls: [u64; 2]| {
+        let [mut a, b] = [stats(SHOP, "a", calls[0]), stats(SHOP, "b", calls[1])];
+        a.upstream_locality_stats.extend(b.upstream_locality_stats);
+        vec![a]
+    };
+    let of_names = vec![stats(SHOP, "a", 1_000_000), stats("checkout.shop.svc.cluster.local:8080", "a", 50_000_000)];
+    for (count, report) in (1..).zip([of_zones([50_000_000, 1_000_000]), of_zones([1_500_000; 2]), of_names]) {
+        reports.send(report).await;
+        assert_eq!((plane.loads.invalid(), plane.loads.reports(), rates(&plane)), (count, 0, vec![]));
+    }
+    // The utilization is a server's claim, which must not hide the client's other calls.
+    let mut report = of_zones([60, 60]);
+    report[0].upstream_locality_stats[0].cpu_utilization = cpu(-1.0);
+    reports.send(report).await;
+    assert_eq!((plane.loads.invalid(), plane.loads.reports()), (4, 1));
+}
+
 /// The demand, and the trust in the last report, after each identity has reported a rate on each of its streams.
 async fn demand_of(load_reports: ReportMode, callers: &[(&str, usize, u64)]) -> (f64, Trust) {
     let trusted_reporters = certified("ns/edge/sa/listed").identity.into_iter().collect();
