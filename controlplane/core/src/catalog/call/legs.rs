@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use jiff::Timestamp;
-use portolan_topology::names::{Locality, ServiceId};
+use portolan_topology::names::{ClusterName, Locality, ServiceId};
 use portolan_topology::policy::model::{Effective, PolicySet};
 
 use crate::catalog::LiveCatalog;
@@ -71,15 +71,17 @@ impl Legs {
         all.flat_map(|(leg, ratio)| [false, true].map(|is_unmatched| (Leg { is_unmatched, ..leg.clone() }, *ratio)))
     }
 
-    /// The leg whose policy and endpoints the calls to `name` get. `None` if its port or route is unknown.
+    /// The leg whose policy and endpoints the calls from the cluster `from` to `name` get. `None` if its port or route is unknown.
     pub(in crate::catalog) fn named(
         &self,
         planner: &Planner,
         id: &ServiceId,
         client: &Locality,
-        name: &CalledName,
+        (from, name): (&ClusterName, &CalledName),
     ) -> Option<Leg> {
-        let port = name.port.filter(|port| numbers(planner, id).contains(port))?;
+        // Another cluster may have any port in a service that it does not export. Otherwise a missing port has no endpoints.
+        let has_all_ports = *from == client.cluster || ports::by_cluster(&planner.inputs, id).any(|(it, _)| it == from);
+        let port = name.port.filter(|port| has_all_ports || numbers(planner, id).contains(port))?;
         let routed = name.routed.as_deref().cloned();
         let leg = Leg { query: federated(id, port, client), routed, pod_cluster: None, is_unmatched: false };
         // Held demand keeps its name, although another backend of the route may have become the stable one.

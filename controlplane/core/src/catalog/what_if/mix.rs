@@ -36,7 +36,7 @@ impl<'a> Mix<'a> {
         let mut mix = Self::default();
         for (cluster, findings) in planner.findings.current(&planner.inputs, id) {
             for (name, rates) in &findings.names {
-                let leg = legs.named(planner, id, client, name);
+                let leg = legs.named(planner, id, client, (cluster, name));
                 match name.pod_in.as_deref() {
                     None => mix.names.entry((cluster, name.scope)).or_default().push((leg, rates)),
                     Some(pod) => mix.pods.extend(rates.iter().filter_map(|(zone, rate)| {

@@ -409,6 +409,34 @@ fn each_port_counts_for_its_calls_and_those_of_an_older_cluster_take_the_worst()
 }
 
 #[test]
+fn calls_to_a_port_that_the_service_lacks_are_unserved() {
+    let several = vec![(name(80), rates(&[("e1", 100.0)])), (name(91), rates(&[("e2", 100.0)]))];
+    let held = vec![(Some("e2".parse().unwrap()), name(91), 100.0)];
+    let alone = vec![(name(91), Vec::new())];
+    for (from, names, stranded, unserved) in [
+        ("east-a", several.clone(), Vec::new(), 100.0),
+        ("east-a", several, held, 100.0),
+        ("east-a", alone.clone(), Vec::new(), 200.0),
+        ("west-a", alone, Vec::new(), 100.0),
+    ] {
+        let (mut world, findings) = (world(None), Findings { names, stranded, ..Findings::default() });
+        world.core.set_findings(vec![(cluster(from), service(SERVICE), findings)], world.now);
+        let cart = only(ask(&world, &lose(&[])));
+        assert_eq!((cart.port, cart.after.demand, cart.after.unserved), (91, 300.0, unserved), "{from}");
+    }
+}
+
+#[test]
+fn a_cluster_that_does_not_export_the_service_may_have_any_port() {
+    let (mut world, names) = (world(None), vec![(name(91), Vec::new())]);
+    world.update_remote("west-a", |west| west.services.clear());
+    world.apply();
+    let findings = Findings { names, ..Findings::default() };
+    world.core.set_findings(vec![(cluster("west-a"), service(SERVICE), findings)], world.now);
+    assert_eq!(only(ask(&world, &lose(&[]))).after.outcome, Outcome::Ok);
+}
+
+#[test]
 fn a_port_without_calls_at_the_moment_still_needs_endpoints() {
     let world = with_names_from_the_west(with_two_ports(vec![(name(80), Vec::new())]));
     let cart = only(ask(&world, &lose(&["region=east"])));
