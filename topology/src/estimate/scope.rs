@@ -137,11 +137,15 @@ impl Scope<'_> {
         // In a queue, latency is inversely proportional to the idle capacity.
         let idle = |load: f64| (1.0 - load * weight / full).max(0.05);
         let usual_load = capacity.measured.usual.0.min(capacity.proven());
-        let delay = path.usual(Counts::default()).duration() * (idle(usual_load) / idle(load) - 1.0);
+        let slowdown = idle(usual_load) / idle(load.max(accepted / weight));
+        let delay = path.usual(Counts::default()).duration() * (slowdown - 1.0);
+        // The calls that an earlier load has explained say nothing about this one.
+        let explained = path.explained.filter(|at| *at >= suspect.since);
+        let calls = explained.map_or(suspect.symptom.calls, |at| path.history.since(at.saturating_sub(PERSISTENCE)));
         let fits = match suspect.fails() {
             // The first reports may cover only part of a surge, and the planner waits for the others.
             true => self.now < suspect.since + PERSISTENCE && self.are_queued(destination, latest),
-            false => suspect.symptom.comparison.excess() <= LATENCY_RATIO * delay,
+            false => calls.latency() - suspect.symptom.comparison.reference <= LATENCY_RATIO * delay,
         };
         fits || accepted > room + 2.0 * TOLERANCE * full
     }

@@ -231,6 +231,25 @@ fn no_trial_begins_as_a_surge_ends() {
     }
 }
 
+/// Calls are still slower than usual at the new load, although far less than those that raised the suspicion.
+#[test]
+fn no_trial_begins_as_a_surge_falls_to_the_target() {
+    each_seed(|seed| {
+        let world = World::new(&[&[10, 10]], &[], seed).with_callers(0, 1, 500.0).with_callers(1, 1, 500.0);
+        let (mut run, mut limited) = (with_queue(world, 0.1), 0.0);
+        run.policy.capacity = Some(Capacity::RequestsPerSecond(100.0));
+        run.run_with(70.0, |run| {
+            let rate =
+                if run.time() < 30.0 { 500.0 } else { (1000.0 - 10.0 * (run.time() - 30.0)).clamp(800.0, 940.0) };
+            run.world.callers.iter_mut().for_each(|caller| caller.rate = rate);
+            run.world.zones.iter_mut().for_each(|zone| zone.fault.delay = 0.02 / (1.0 - zone.utilization()).max(0.04));
+            limited += if run.feedback.limits.is_empty() { 0.0 } else { DT };
+        });
+        expect!(run, limited, == 0.0);
+        Ok(())
+    });
+}
+
 /// The load is proven long before latency has risen enough to notice.
 #[test]
 fn no_trial_begins_as_load_grows_to_its_target() {
