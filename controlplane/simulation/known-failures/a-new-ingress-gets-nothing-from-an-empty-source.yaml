@@ -1,67 +1,11 @@
 # Explain: an empty source never delivers a new Gateway, so its ingress is served nothing, although explain shows the service's plan.
-seed: 310313
+seed: 350518
 clusters:
   - {"region":0,"replicas":1,"voter":true,"network":0}
-  - {"region":1,"replicas":1,"voter":true,"network":0}
-  - {"region":0,"replicas":1,"voter":true,"network":0,"one_zone":true}
+  - {"region":1,"replicas":1,"voter":false,"network":0}
 steps:
-  - {"wait":0,"event":{"Latency":{"milliseconds":2}}}
-  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":0,"pods":3}}}
   - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":1,"pods":1}}}
-  - {"wait":0,"event":{"Scale":{"service":"cart.shop","cluster":2,"pods":1}}}
-  - {"wait":0,"event":{"Call":{"client":0,"call":{"cluster":2,"zone":0,"service":"cart.shop","name":"Namespaced","port":0},"rate":50}}}
-  - {"wait":0,"event":{"Call":{"client":1,"call":{"cluster":2,"zone":1,"service":"cart.shop","name":"Ingress","port":0},"rate":200}}}
-  - {"wait":0,"event":{"Call":{"client":2,"call":{"cluster":2,"zone":1,"service":"cart.shop","name":"Short","port":1,"deadline":300,"streams":3},"rate":200}}}
-  - {"wait":0,"event":{"Call":{"client":3,"call":{"cluster":2,"zone":1,"service":"cart.shop","name":"Clusterset","port":0,"streams":3},"rate":50}}}
   - {"wait":0,"event":"Settle"}
-  - {"wait":0,"event":{"Policy":{"at":0,"target":{"Namespace":"shop"},"policy":{"quick_failback":true}}}}
-  - {"wait":0,"event":{"Policy":{"at":2,"target":{"Namespace":"shop"},"policy":{"retries":1,"quick_failback":true}}}}
-  - {"wait":0,"event":{"Source":{"cluster":0,"fault":"Empty"}}}
-  - {"wait":1,"event":{"Drains":[[0,{"scope":{"Zone":[0,0]},"service":null,"percent":100,"local":false,"seconds":15}],[2,{"scope":{"Region":1},"service":"cart.shop","percent":100,"local":true,"seconds":null}]]}}
-  - {"wait":12,"event":{"Source":{"cluster":2,"fault":"Empty"}}}
-  - {"wait":0,"event":{"FillDisk":{"cluster":2,"replica":0}}}
-  - {"wait":5,"event":{"Policy":{"at":0,"target":{"Service":"cart.shop"},"policy":null}}}
+  - {"wait":1,"event":{"Source":{"cluster":0,"fault":"Empty"}}}
+  - {"wait":12,"event":{"Call":{"client":0,"call":{"cluster":0,"zone":1,"service":"cart.shop","name":"Ingress","port":0},"rate":50}}}
   - {"wait":0,"event":"Settle"}
-  - {"wait":2,"event":"Heal"}
-  - {"wait":12,"event":"Settle"}
-  - {"wait":0,"event":"Settle"}
-  - {"wait":0,"event":{"Policy":{"at":2,"target":{"Namespace":"shop"},"policy":{"stay_within":"Boundary","retries":3,"quick_failback":true}}}}
-  - {"wait":0,"event":"Settle"}
-  - {"wait":5,"event":{"Limit":{"service":"cart.shop","limit":{"per_second":150,"reported":false}}}}
-  - {"wait":0,"event":{"Leave":{"client":1}}}
-  - {"wait":0,"event":{"Call":{"client":1,"call":{"cluster":2,"zone":1,"service":"cart.shop","name":"Ingress","port":0},"rate":0}}}
-  - {"wait":0,"event":"Settle"}
-  - {"wait":1,"event":{"Source":{"cluster":1,"fault":"Stale"}}}
-  - {"wait":10,"event":"Heal"}
-  - {"wait":2,"event":{"Source":{"cluster":2,"fault":"Stale"}}}
-  - {"wait":0,"event":{"Source":{"cluster":0,"fault":"Empty"}}}
-  - {"wait":5,"event":{"Limit":{"service":"cart.shop","limit":{"per_second":50,"reported":false}}}}
-  - {"wait":1,"event":{"Call":{"client":4,"call":{"cluster":0,"zone":1,"service":"cart.shop","name":"Ingress","port":0},"rate":50}}}
-  - {"wait":0,"event":"Settle"}
-  - {"wait":2,"event":{"Restart":{"cluster":0,"replica":0,"how":"Graceful","seconds":86400}}}
-  - {"wait":1,"event":{"Policy":{"at":2,"target":{"Service":"cart.shop"},"policy":{"quick_failback":true}}}}
-  - {"wait":1,"event":"Settle"}
-  - {"wait":12,"event":"Heal"}
-  - {"wait":2,"event":"Settle"}
-  - {"wait":1,"event":"Settle"}
-  - {"wait":1,"event":{"Policy":{"at":0,"target":{"Port":["cart.shop",1]},"policy":null}}}
-  - {"wait":2,"event":{"Restart":{"cluster":2,"replica":0,"how":"Kill","seconds":86400}}}
-  - {"wait":12,"event":{"Policy":{"at":0,"target":{"Service":"cart.shop"},"policy":{"stay_within":"Boundary","allowed_regions":[0],"capacity":100,"retries":3,"quick_failback":true}}}}
-  - {"wait":2,"event":"Settle"}
-  - {"wait":2,"event":"Heal"}
-  - {"wait":5,"event":"Settle"}
-  - {"wait":0,"event":"Settle"}
-  - {"wait":1,"event":{"Policy":{"at":2,"target":{"Service":"cart.shop"},"policy":{"warmup":4,"quick_failback":true}}}}
-  - {"wait":0,"event":"Settle"}
-  - {"wait":1,"event":{"Policy":{"at":2,"target":{"Service":"cart.shop"},"policy":{"capacity":150,"quick_failback":true}}}}
-  - {"wait":5,"event":{"Limit":{"service":"cart.shop","limit":{"per_second":150,"reported":true}}}}
-  - {"wait":12,"event":{"Call":{"client":5,"call":{"cluster":2,"zone":0,"service":"cart.shop","name":"Clusterset","port":0},"rate":50}}}
-  - {"wait":0,"event":"Settle"}
-  - {"wait":5,"event":{"Drain":{"at":2,"drain":{"scope":{"Cluster":2},"service":"cart.shop","percent":100,"local":false,"seconds":null}}}}
-  - {"wait":5,"event":{"Limit":{"service":"cart.shop","limit":{"per_second":150,"reported":true}}}}
-  - {"wait":0,"event":{"Leave":{"client":2}}}
-  - {"wait":0,"event":{"Call":{"client":2,"call":{"cluster":2,"zone":1,"service":"cart.shop","name":"Short","port":1,"deadline":300,"streams":3},"rate":0}}}
-  - {"wait":0,"event":"Settle"}
-  - {"wait":0,"event":"Heal"}
-  - {"wait":0,"event":"Settle"}
-  - {"wait":0,"event":{"Renew":{"cluster":2}}}
