@@ -1,6 +1,6 @@
 //! A run's temporary directory. It is removed when the run ends or, if the runner was killed, by the next run.
 //!
-//! A file lock shows that the runner is alive. A process ID would not, because IDs are reused.
+//! Process IDs are reused, so its name is random, and a file lock shows that the runner is alive.
 
 use std::fs::{self, File};
 use std::io;
@@ -21,9 +21,10 @@ impl RunFolder {
     /// Creates this process's directory in `parent`, after removing those of runners that have exited.
     pub(crate) fn create(parent: &Path) -> io::Result<Self> {
         remove_stale(parent);
-        let path = parent.join(format!("{PREFIX}{}", std::process::id()));
+        let name = format!("{PREFIX}{:016x}", rand::random::<u64>());
+        let path = parent.join(&name);
         // Locks before renaming, so that another run never sees the directory unlocked.
-        let making = parent.join(format!(".{PREFIX}{}", std::process::id()));
+        let making = parent.join(format!(".{name}"));
         fs::create_dir_all(&making)?;
         let lock = File::create(making.join(LOCK))?;
         lock.lock()?;
@@ -41,7 +42,7 @@ impl RunFolder {
 impl Drop for RunFolder {
     fn drop(&mut self) {
         // If this fails, the next run removes the directory.
-        let _ = fs::remove_dir_all(&self.path);
+        let _ = remove(&self.path);
     }
 }
 
@@ -60,9 +61,14 @@ fn remove_stale(parent: &Path) {
     let Ok(entries) = fs::read_dir(parent) else { return };
     for entry in entries.flatten() {
         if entry.file_name().to_str().is_some_and(|name| name.starts_with(PREFIX)) && is_stale(&entry.path()) {
-            let _ = fs::remove_dir_all(entry.path());
+            let _ = remove(&entry.path());
         }
     }
+}
+
+/// A child process that is still writing can make this fail. The next run then needs the lock file to recognize the rest.
+fn remove(folder: &Path) -> io::Result<()> {
+    fs::remove_dir_all(folder).inspect_err(|_| _ = File::create_new(folder.join(LOCK)))
 }
 
 fn is_stale(folder: &Path) -> bool {
@@ -89,5 +95,15 @@ mod tests {
         let path = ours.path().to_owned();
         drop(ours);
         assert!(!path.exists());
+    }
+
+    /// A runner can have the ID of one in another container, or of one whose directory was left behind.
+    #[test]
+    fn runs_with_the_same_process_id_have_their_own_folders() {
+        let parent = tempfile::tempdir().unwrap();
+        let first = RunFolder::create(parent.path()).unwrap();
+        let second = RunFolder::create(parent.path()).unwrap();
+        drop(first);
+        assert!(second.path().exists());
     }
 }

@@ -16,7 +16,7 @@ pub fn write(directory: &Path, json: &str, html: &str) -> io::Result<()> {
 
 /// Replaces a file atomically.
 pub fn replace(directory: &Path, name: &str, text: &str) -> io::Result<()> {
-    let partial = directory.join(format!(".{name}.{}", std::process::id()));
+    let partial = directory.join(format!(".{name}.{:016x}", rand::random::<u64>()));
     std::fs::write(&partial, text)?;
     std::fs::rename(partial, directory.join(name))
 }
