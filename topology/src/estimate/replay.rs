@@ -14,7 +14,7 @@ use crate::feedback::Modes;
 use crate::flat_map::FlatMap;
 use crate::names::{Locality, RegionName};
 use crate::plan::Plan;
-use crate::policy::{EffectivePolicy, Failback};
+use crate::policy::{EffectivePolicy, Failback, OutlierDetection};
 use crate::topology::{Link, Topology};
 
 /// How long frames are kept.
@@ -51,6 +51,8 @@ type State = (FlatMap<Locality, Paths>, FlatMap<Locality, Capacity>);
 struct Settings {
     modes: Modes,
     failback: Failback,
+    target_utilization_percent: Option<u32>,
+    outlier_detection: Option<OutlierDetection>,
     round_trips: Vec<([RegionName; 2], Duration)>,
     zones: Option<Zones>,
 }
@@ -146,9 +148,14 @@ impl Settings {
             from.flat_map(|from| context.topology.regions.iter().map(move |to| [from.clone(), to.name.clone()]));
         let round_trips =
             pairs.filter_map(|pair| context.topology.link(&pair[0], &pair[1]).map(|link| (pair, link.rtt)));
-        let (modes, failback) = (context.modes, context.policy.locality.failback);
-        let zones = context.zones.filter(|zones| !zones.is_quiet()).cloned();
-        Self { modes, failback, round_trips: round_trips.collect(), zones }
+        Self {
+            modes: context.modes,
+            failback: context.policy.locality.failback,
+            target_utilization_percent: Some(context.policy.locality.target_utilization_percent),
+            outlier_detection: context.policy.outlier_detection,
+            round_trips: round_trips.collect(),
+            zones: context.zones.filter(|zones| !zones.is_quiet()).cloned(),
+        }
     }
 }
 
@@ -192,7 +199,9 @@ pub fn replay(json: &str) -> Result<Vec<Decision>, serde_json::Error> {
         let links = links.map(|(between, rtt)| Link { between, symmetric: false, rtt, cost: 1.0 }).collect();
         let topology = Topology { name: String::new(), regions: Vec::new(), links, failover: BTreeMap::new(), hash: 0 };
         let mut policy = EffectivePolicy::default();
-        policy.locality.failback = settings.failback;
+        (policy.locality.failback, policy.outlier_detection) = (settings.failback, settings.outlier_detection);
+        let target = &mut policy.locality.target_utilization_percent;
+        *target = settings.target_utilization_percent.unwrap_or(*target);
         let sources = Vec::from_iter(plans.iter().map(|&(ref plan, silent, mixed)| Source { plan, silent, mixed }));
         let context = Context::new(&topology, &policy, &sources, &destinations);
         let context = Context { modes: settings.modes, zones: settings.zones.as_ref(), ..context };

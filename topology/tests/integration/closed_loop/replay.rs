@@ -2,11 +2,12 @@
 
 use portolan_topology::estimate::replay::{Recorder, replay};
 use portolan_topology::estimate::{PathState, PathStatus};
+use portolan_topology::policy::{Capacity, OutlierDetection};
 
 use super::faults::{DROPPED, SLOW, failing};
 use super::ordinary_day::two_busy_zones;
 use super::run::Run;
-use super::world::Fault;
+use super::world::{Fault, World};
 
 /// A run whose recording starts in the middle of `fault`'s first seconds, and goes on until after it has healed.
 fn recorded(fault: Fault, budget: usize) -> (Run, String) {
@@ -18,8 +19,8 @@ fn recorded(fault: Fault, budget: usize) -> (Run, String) {
     (run, json)
 }
 
-fn states(paths: &[PathStatus]) -> Vec<(String, PathState)> {
-    paths.iter().map(|path| (format!("{} {}", path.source, path.destination), path.state)).collect()
+fn states(paths: &[PathStatus]) -> Vec<(String, PathState, bool)> {
+    paths.iter().map(|path| (format!("{} {}", path.source, path.destination), path.state, path.enforced)).collect()
 }
 
 #[test]
@@ -32,6 +33,30 @@ fn a_replay_makes_the_recorded_decisions() {
         let made: Vec<_> = run.transitions.into_iter().filter(|(at, _)| *at >= 41.0).map(|(_, it)| it).collect();
         assert_eq!(states(&replayed), states(&made));
         assert!(made.len() >= 3, "{made:?}");
+    }
+}
+
+#[test]
+fn a_replay_follows_the_recorded_policy() {
+    // The first explains slowness by load, and the second lets clients eject one bad pod.
+    let loaded: fn(&mut Run) = |run| {
+        run.policy.capacity = Some(Capacity::RequestsPerSecond(100.0));
+        run.policy.locality.target_utilization_percent = 100;
+        run.run(40.0).world.callers[0].rate = 940.0;
+        run.world.zones[0].fault.delay = 0.1;
+    };
+    let ejecting: fn(&mut Run) = |run| {
+        run.policy.outlier_detection = Some(OutlierDetection::default());
+        run.world.callers[0].edit = |sample| sample.never_ejects = true;
+        run.run(40.0).world.zones[0].fault = failing(0.1);
+    };
+    for begin in [loaded, ejecting] {
+        let mut run = Run::new(World::new(&[&[10, 10]], &[], 1).with_callers(0, 1, 300.0));
+        begin(&mut run);
+        *run.recorder() = Some(Recorder::new(1 << 24));
+        let decisions = replay(&run.run(30.0).recorder().take().unwrap().to_json()).unwrap();
+        assert!(!decisions[0].recorded[0].enforced, "{}", run.story());
+        decisions.iter().for_each(|it| assert_eq!(states(&it.replayed), states(&it.recorded), "{:?}", it.at));
     }
 }
 
