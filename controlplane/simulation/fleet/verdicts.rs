@@ -6,13 +6,14 @@ use serde_json::{Value, json};
 
 use super::replicas::{REPLICAS, others, publisher};
 use super::script::Fleet;
-use crate::history::PodState;
+use crate::history::{Event, PodState};
 
 tests![
     every_replica_explains_the_served_plan_also_after_it_missed_the_failure,
     replicas_stop_planning_for_a_client_that_has_left,
     every_replica_shows_the_loads_of_all_and_names_one_that_is_missing,
     demand_is_held_while_no_pod_is_ready_also_when_its_replica_is_lost,
+    calls_to_a_removed_port_count_as_failing_while_their_client_subscribes,
     scaling_to_zero_is_an_outage_only_for_a_service_that_is_called,
     pods_that_refuse_from_the_start_are_an_outage_also_during_a_suspension,
     pods_that_vanish_while_ready_take_calls_if_nothing_else_can,
@@ -137,6 +138,37 @@ fn demand_is_held_while_no_pod_is_ready_also_when_its_replica_is_lost() {
     let events = each(&events, "message");
     assert!(events[0].starts_with("checkout.shop:80 has no usable endpoint"), "{events:?}");
     assert!(events.last().unwrap().starts_with("no longer: checkout.shop:80"), "{events:?}");
+}
+
+fn calls_to_a_removed_port_count_as_failing_while_their_client_subscribes() {
+    let mut fleet = Fleet::unwatched(100, 1);
+    let set_port = |fleet: &mut Fleet, target| {
+        (0..3).for_each(|cluster| fleet.apply(&Event::Port { service: "checkout.shop".to_owned(), cluster, target }));
+    };
+    let predict = |fleet: &mut Fleet| {
+        ["c0", "c1"].map(|at| {
+            let after = fleet.get(at, "/api/v1/what-if?lose=region=r2")["cases"][0]["services"][0]["after"].take();
+            (after["outcome"] == "ok", after["unserved"].as_f64().unwrap().round())
+        })
+    };
+    set_port(&mut fleet, Some(9181));
+    let (working, stranded) = (fleet.call("c0", PORT), fleet.call("c0", "checkout.shop:81"));
+    pass(&mut fleet, 20);
+    set_port(&mut fleet, None);
+    pass(&mut fleet, 180);
+    assert_eq!(predict(&mut fleet), [(false, 200.0); 2]);
+    let outage = "checkout.shop:81 does not exist, and clients in c0 subscribe to it; an estimated 200 calls/s to \
+                  checkout.shop fail";
+    assert_eq!(problems(&mut fleet, "c0"), [outage]);
+
+    // A client that has never reached the port holds nothing.
+    stranded.leave();
+    pass(&mut fleet, 30);
+    fleet.call("c0", "checkout.shop:81");
+    pass(&mut fleet, 10);
+    working.set_rate(50);
+    pass(&mut fleet, 30);
+    assert_eq!((predict(&mut fleet), demand(&mut fleet, "c1").round()), ([(true, 0.0); 2], 50.0));
 }
 
 fn scaling_to_zero_is_an_outage_only_for_a_service_that_is_called() {

@@ -157,9 +157,15 @@ fn without_endpoints(
     };
     let name_of = |name: &ResourceName| (name.service.clone(), name.scope);
     let port_of = |name: &ResourceName| if let PortRef::Number(port) = name.port { Some(port) } else { None };
+    // These may have been removed while they were called. One client can subscribe to thousands.
+    let absent = unserved.iter().filter(|it| it.cause == Cause::Absent);
+    let absent = BTreeSet::from_iter(absent.filter_map(|it| Some((name_of(&it.name), port_of(&it.name)?))));
+    let missing_ports = BTreeSet::from_iter(absent.into_iter().filter(|(name, _)| has_pods(name)).take(MAX_LISTED));
+    let lacks_port = |name: &ResourceName| port_of(name).is_some_and(|it| missing_ports.contains(&(name_of(name), it)));
     for it in unserved {
         let name = match &it.cause {
             Cause::Idle => Some(&it.name),
+            Cause::Absent if lacks_port(&it.name) => Some(&it.name),
             Cause::IdleBackend(backend) => Some(backend),
             Cause::Absent | Cause::Unanswered | Cause::InvalidBackend => None,
         };
