@@ -10,7 +10,7 @@ use super::parameters::*;
 use super::stored::by_kind;
 
 /// A baseline with fewer calls is completed by the prior, which counts for this many.
-const ESTABLISHED: f64 = 200.0;
+pub(super) const ESTABLISHED: f64 = 200.0;
 /// The latency that is assumed of a service that has never been measured, in seconds.
 pub(super) const PRIOR_LATENCY: f64 = 0.05;
 /// The least rise of the calls in progress. A client that calls at a fixed period can have one in progress at every
@@ -66,6 +66,12 @@ pub(super) struct Baseline {
 impl Baseline {
     pub(super) fn of(tally: Counts, seconds: usize) -> Self {
         Self { tally, seconds: seconds as f64, adopted: true }
+    }
+
+    /// The time that it covers, or none if it has too few calls.
+    pub(super) fn age(&self) -> Duration {
+        let seconds = if self.tally.issued >= ESTABLISHED { self.seconds } else { 0.0 };
+        Duration::try_from_secs_f64(seconds).unwrap_or_default()
     }
 
     fn learn(&mut self, calls: Counts) {
@@ -134,10 +140,11 @@ impl History {
                 learned = true;
             }
         }
-        // A baseline from a bad time would hide the next fault for minutes.
+        // A baseline from a bad time would hide the next fault for minutes. Calls that fail fast are no better time.
         let recent = if learned { self.last(self.window.len()) } else { Counts::default() };
         let improved = |signal| self.baseline.tally.against(recent, signal).is_worse(SUSPICION);
-        if improved(Signal::Errors) || improved(Signal::Latency) {
+        let fails_more = || recent.against(self.baseline.tally, Signal::Errors).is_worse(SUSPICION);
+        if improved(Signal::Errors) || (improved(Signal::Latency) && !fails_more()) {
             self.baseline = Baseline::of(recent, self.window.len());
         }
     }
@@ -179,12 +186,6 @@ impl History {
     /// The reports that began in the whole seconds since `since`.
     pub(super) fn since(&self, since: Duration) -> Counts {
         self.window.iter().rev().take_while(|it| it.began() >= since).map(|it| it.calls()).sum()
-    }
-
-    /// The time that its baseline covers, or none if that has too few calls.
-    pub(super) fn baseline_age(&self) -> Duration {
-        let seconds = if self.baseline.tally.issued >= ESTABLISHED { self.baseline.seconds } else { 0.0 };
-        Duration::try_from_secs_f64(seconds).unwrap_or_default()
     }
 
     /// Everything that was measured before the last `seconds`, completed by `prior` if that is too little.

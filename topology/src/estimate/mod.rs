@@ -123,6 +123,7 @@ impl Estimator {
         let movers = self.sources.values().filter(|source| source.has_limits()).count().max(1) as f64;
         for source in context.sources {
             let paths = self.sources.get_or_insert_with(&source.plan.client, Paths::default);
+            let service = paths.usual(service);
             paths.step(&Scope { context, source, service, capacities: &self.capacities, movers, now }, &mut findings);
         }
         self.sources.retain(|_, source| now < source.seen + REMEMBERED);

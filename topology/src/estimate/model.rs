@@ -183,10 +183,15 @@ pub enum Evidence {
 impl Evidence {
     /// Whether nearly every call fails.
     pub(super) fn is_outage(self) -> bool {
+        self.errors() >= TOTAL_FAILURE
+    }
+
+    /// The fraction of calls that it shows to fail.
+    pub(super) fn errors(self) -> f64 {
         match self {
-            Self::Errors { ratio, .. } => ratio >= TOTAL_FAILURE,
-            Self::Latency { .. } => false,
-            Self::NoConnection => true,
+            Self::Errors { ratio, .. } => ratio,
+            Self::Latency { .. } => 0.0,
+            Self::NoConnection => 1.0,
         }
     }
 }

@@ -248,6 +248,13 @@ impl Path {
         self.suspect = None;
     }
 
+    /// Ends a suspicion for lack of calls. Those that raised it must not become the baseline.
+    pub(super) fn drop_suspicion(&mut self) {
+        if self.suspect.take().is_some() {
+            self.history.clear();
+        }
+    }
+
     /// Whether its run has a report from every caller.
     pub(super) fn has_reported(&self, now: Duration) -> bool {
         now >= self.settled + 2 * REPORTED || (now >= self.settled + REPORTED && self.callers.have_reported(now))

@@ -128,8 +128,17 @@ enum Finding {
 impl Recovery<'_> {
     /// The source's calls on its other paths during the run of `path`.
     fn elsewhere(&self, path: &Path) -> Counts {
-        let others = self.others.values().filter(|it| it.share > SAMPLE);
-        others.map(|it| it.history.since(path.settled.saturating_sub(REPORTED / 2))).sum()
+        self.others_since(path.settled.saturating_sub(REPORTED / 2))
+    }
+
+    fn others_since(&self, since: Duration) -> Counts {
+        self.others.values().filter(|it| it.share > SAMPLE).map(|it| it.history.since(since)).sum()
+    }
+
+    /// The lowest error ratio of the other paths in the last three periods. A burst leaves one of them out.
+    fn lasting_errors(&self) -> f64 {
+        let spans = [0, 1, 2, 3].map(|periods| self.others_since(self.scope.now.saturating_sub(LASTING * periods)));
+        spans.windows(2).map(|pair| (pair[1] + pair[0].scaled(-1.0)).errors()).fold(1.0, f64::min)
     }
 
     /// Whether another path in use fails most calls. Fewer errors count too if this path's destination is within the proven
@@ -149,8 +158,8 @@ impl Recovery<'_> {
         new.any(|it| it.avoided.as_ref().is_some_and(|it| it.is_failing() && it.step.is_some()))
     }
 
-    /// The signal that is tested, its level on a healthy path, and on one that is still bad. A bad moment elsewhere does
-    /// not lower the standard. A slow path needs only to have become faster.
+    /// The signal that is tested, its level on a healthy path, and on one that is still bad. Errors elsewhere lower the
+    /// standard only if they last. A slow path needs only to have become faster.
     fn hypotheses(&self, path: &Path, avoided: &Avoided) -> (Signal, f64, f64) {
         let gap = match avoided.evidence {
             Evidence::Latency { seconds, .. } if avoided.is_slow() => {
@@ -162,7 +171,7 @@ impl Recovery<'_> {
             Evidence::Errors { ratio, reference } if !avoided.overloaded => (ratio - reference) / (1.0 - reference),
             _ => WORST_GAP,
         };
-        let usual = self.scope.service.errors();
+        let usual = self.scope.service.errors().max(self.lasting_errors());
         (Signal::Errors, usual, usual + gap.min(WORST_GAP) * (1.0 - usual))
     }
 
@@ -172,8 +181,9 @@ impl Recovery<'_> {
             return Some(Finding::Overloaded);
         }
         let ((signal, good, bad), recent) = (self.hypotheses(path, avoided), self.scope.now.saturating_sub(WINDOW));
-        // No failed test ends the run of a forced path, so old errors would outweigh its recovery.
-        let run = if path.is_forced() && path.settled < recent { path.history.since(recent) } else { path.run };
+        // In a long run, old errors would outweigh a recovery. They count only while the recent calls are too few.
+        let is_enough = |calls: &Counts| path.settled < recent && calls.favors(signal, good, bad).abs() >= DECISION;
+        let run = Some(path.history.since(recent)).filter(is_enough).unwrap_or(path.run);
         let strength = run.favors(signal, good, bad);
         let fails_more =
             |calls: Counts, strength| calls.at_best().against(self.elsewhere(path), Signal::Errors).is_worse(strength);
@@ -186,11 +196,6 @@ impl Recovery<'_> {
             // A long queue fails calls until it has drained.
             let is_draining = avoided.overloaded && self.scope.now < path.settled + LASTING;
             return (!(is_draining && self.scope.are_queued(self.to, run))).then_some(Finding::Faulty);
-        }
-        // Errors that all paths share must not keep calls from a destination that has room for them.
-        let is_better = || self.elsewhere(path).after_move(run, Signal::Errors).is_worse(VERDICT);
-        if avoided.overloaded && is_better() && !self.scope.are_queued(self.to, run) {
-            return Some(Finding::Healthy);
         }
         // A symptom that does not show again within seconds had another cause.
         let spent = self.scope.now.saturating_sub(path.settled).div_duration_f64(2 * LASTING).min(1.0);

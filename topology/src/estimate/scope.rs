@@ -22,7 +22,7 @@ const UNPROVEN_STEP: (f64, f64) = (0.12, 0.3);
 pub(super) struct Scope<'a> {
     pub(super) context: &'a Context<'a>,
     pub(super) source: &'a Source<'a>,
-    /// The baselines of all of the service's paths.
+    /// The service's usual calls, with the error ratio of this source.
     pub(super) service: Counts,
     pub(super) capacities: &'a FlatMap<Locality, Capacity>,
     /// The number of this cluster's sources that are moving calls, at least 1. They share each destination's room.

@@ -39,7 +39,8 @@ pub(super) fn is_paying(here: &[&Path], there: &[&Path]) -> bool {
 
 /// Whether `symptom` clearly spares the callers that make a fifth of the calls `here`, and no other fails nearly every call.
 pub(super) fn is_partial(here: &[&Path], symptom: &Symptom) -> bool {
-    let runs = || here.iter().flat_map(|path| path.callers.strict_runs());
+    // A caller whose hung calls have yet to reach their deadline is not spared.
+    let runs = || here.iter().flat_map(|path| path.callers.strict_runs()).map(Counts::at_worst);
     let spared: Counts = runs().filter(|run| symptom.shows_in(*run) <= -DECISION).sum();
     let (all, worst) =
         (runs().sum::<Counts>(), runs().max_by(|a, b| a.failed.total_cmp(&b.failed)).unwrap_or_default());

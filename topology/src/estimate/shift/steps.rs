@@ -76,7 +76,10 @@ impl Shift {
         let is_as_bad = |to: &Locality| is_strained(to) || self.is_as_bad(to, here, &receivers, field.paths);
         let as_bad = Vec::from_iter(receivers.iter().filter(|to| is_overdue || is_as_bad(to)));
         if !as_bad.is_empty() {
-            if self.steps > 0 && !self.is_shared && as_bad.len() == receivers.len() {
+            // Calls that mostly fail in a queue need more room, which the next tier may have.
+            let is_full = |to: &&Locality| field.scope.are_queued(to, field.paths[*to].run);
+            let needs_room = self.symptom.calls.mostly_fail() && as_bad.iter().all(is_full);
+            if self.steps > 0 && !self.is_shared && !needs_room && as_bad.len() == receivers.len() {
                 return Some(End::Followed);
             }
             self.is_shared |= self.steps == 0 && !is_overdue && !as_bad.iter().all(|to| is_strained(to));
@@ -138,7 +141,9 @@ impl Shift {
         let mut step = whole * if is_tested { kept } else { kept - 0.5 };
         if is_overload {
             let excess: f64 = self.origins.keys().map(|to| field.paths[to].share * field.scope.excess(to)).sum();
-            step = excess.max(whole * kept / 4.0).min(whole * kept * (1.0 - REMAINDER));
+            // All of that at once could make the receivers collapse too, and retries would keep them down.
+            let most = self.room(receivers, field).max(whole * LARGEST_TRIAL);
+            step = excess.max(whole * kept / 4.0).min(whole * kept * (1.0 - REMAINDER)).min(most);
         }
         if here.errors() < 0.5 {
             step = step.min(self.room(receivers, field));

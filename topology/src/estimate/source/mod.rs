@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use self::shifts::Relapse;
 use super::capacity::Inflow;
 use super::counts::Counts;
+use super::history::{Baseline, ESTABLISHED};
 use super::model::PathState::{Degraded, Suspect};
 use super::model::{ClientKind, PathStatus, Sample};
 use super::parameters::*;
@@ -34,6 +35,8 @@ const STARTING: Duration = Duration::from_secs(10);
 pub(super) struct Paths {
     /// Unused standbys are listed only while some path is in trouble.
     pub(super) paths: PathMap,
+    /// The baseline of the last path that lost its endpoints. The paths that take its calls may have none.
+    departed: Baseline,
     /// When it last had a subscriber.
     pub(super) seen: Duration,
     evaluated: Duration,
@@ -94,6 +97,13 @@ impl Paths {
         }
     }
 
+    /// The `service`'s usual calls with its own error ratio, if that is known. Latency is noisier, and needs the larger sample.
+    pub(super) fn usual(&self, service: Counts) -> Counts {
+        let own: Counts = self.paths.values().map(|path| path.history.baseline.tally).sum();
+        let own = [own, self.departed.tally].into_iter().find(|it| it.issued >= ESTABLISHED).unwrap_or(service);
+        if own.issued < service.issued { Counts { failed: own.errors() * service.finished, ..service } } else { own }
+    }
+
     /// Whether there is nothing to evaluate up to `until`, unless something new arrives.
     pub(super) fn is_quiet(&self, until: Duration) -> bool {
         !self.silent && self.shift.is_none() && self.paths.values().all(|path| path.is_quiet(until))
@@ -109,7 +119,8 @@ impl Paths {
         self.shift = None;
         for path in self.paths.values_mut() {
             path.pending.clear();
-            (path.suspect, path.covered) = (None, None);
+            path.drop_suspicion();
+            path.covered = None;
         }
     }
 
@@ -136,11 +147,11 @@ impl Paths {
         self.shift.is_some() || self.paths.values().any(|path| path.cap().is_some())
     }
 
-    /// Whether it moves calls from a path on which nearly all of them fail.
+    /// Whether it moves calls from a path on which most of them fail. With the threshold for leaving, noise would return them.
     fn has_outage(&self, now: Duration) -> bool {
         let is_down = |to| self.paths.get(to).is_some_and(|path| path.is_down(now));
         let mut avoided = self.paths.values().filter_map(|path| path.avoided.as_ref());
-        avoided.any(|it| it.evidence.is_outage() && it.share_before > 0.0)
+        avoided.any(|it| it.evidence.errors() > 0.5 && it.share_before > 0.0)
             || self.shift.as_ref().is_some_and(|it| it.symptom.calls.mostly_fail() || it.origins.keys().any(is_down))
     }
 
@@ -176,6 +187,9 @@ impl Paths {
                 path.release(scope.now);
             }
             path.suspect.take_if(|_| degraded == Mode::Off);
+            if planned.is_none() && !path.history.baseline.age().is_zero() {
+                self.departed = path.history.baseline;
+            }
             planned.is_some() || self.resumed.is_some_and(|at| scope.now < at + STARTING)
         });
         self.shift.take_if(|_| !is_enforced);
@@ -202,7 +216,7 @@ impl Paths {
             {
                 path.examine(scope.prior(to), now);
             } else if path.suspect.is_some() && path.history.since(now.saturating_sub(STARTING)) == Counts::default() {
-                path.suspect = None;
+                path.drop_suspicion();
             }
         }
     }

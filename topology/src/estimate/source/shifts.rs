@@ -235,7 +235,7 @@ impl Paths {
         let tie = self.shift.as_ref().filter(|it| it.is_tied() && it.has_lasted(scope.now.saturating_sub(REPORTED)));
         let is_shared = tie.is_some_and(|it| !it.has_lead(&self.paths, scope.now))
             && scope.used().any(|it| scope.is_in_region(&it.locality));
-        let age = self.paths.values().map(|path| path.history.baseline_age()).max().unwrap_or_default();
+        let age = self.paths.values().map(|path| path.history.baseline.age()).fold(self.departed.age(), Ord::max);
         let wait = if is_shared { MEMORY.min(4 * age) } else { MEMORY };
         for (to, path) in self.paths.iter_mut().filter(|(_, path)| path.avoided.is_none()) {
             // A young baseline can absorb a symptom that a shift still samples for.

@@ -4,6 +4,7 @@
 
 #![allow(clippy::print_stdout, reason = "the survey prints its figures")]
 
+mod baselines;
 mod capacity;
 mod chooser;
 mod false_alarms;
@@ -14,6 +15,7 @@ mod noisy_faults;
 mod ordinary_day;
 mod outages;
 mod random;
+mod recovery;
 mod regret;
 mod replay;
 mod run;

@@ -168,3 +168,17 @@ fn a_zone_that_collapses_under_a_surge_does_not_take_the_next_one_with_it() {
         Ok(())
     });
 }
+
+/// Some of its reports show an outage, and others a partial fault.
+#[test]
+fn calls_do_not_go_back_and_forth_when_about_nine_in_ten_fail() {
+    for errors in [0.85, 0.88, 0.92] {
+        each_seed(|seed| {
+            let mut run = warm(seed);
+            run.world.zones[0].fault = failing(errors);
+            let after_leaving = run.run(300.0).log.iter().map(|it| it.shares[0]).skip_while(|share| *share > 0.0);
+            expect!(run, after_leaving.fold(0.0, f64::max), <= 0.05);
+            Ok(())
+        });
+    }
+}

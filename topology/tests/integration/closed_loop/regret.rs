@@ -165,6 +165,14 @@ fn one_overload_teaches_no_capacity_far_below_the_true_one() {
     }
 }
 
+#[test]
+fn a_zone_that_collapses_under_retries_takes_no_other_with_it() {
+    for seed in [970, 1291, 3843] {
+        let (on, run) = with(seed, Run::for_outages);
+        assert!(!Regret::with(seed, &on).is_harmed(), "seed {seed}{}", run.story());
+    }
+}
+
 /// The own zone heals, and is held below its share while shifts go on among the others.
 #[test]
 fn a_held_path_gets_more_calls_while_the_others_fail() {

@@ -19,6 +19,9 @@ use super::world::{Calls, DT, World};
 const PROBE_EVERY: Duration = Duration::from_secs(30);
 const PROBE_TIMEOUT: Duration = Duration::from_millis(700);
 
+/// The default and `Enforce`.
+pub const MODES: [fn(Run) -> Run; 2] = [Run::for_outages, |run| run];
+
 /// What happened in one step.
 #[derive(Clone)]
 pub struct Moment {
