@@ -22,7 +22,7 @@ const FIRST_SLOW_SHARE: (f64, f64) = (0.05, 0.15);
 const CONFIRMING: f64 = 1.6;
 /// The most that one step adds to the share.
 const LARGEST_STEP: f64 = 0.3;
-/// The fraction of its load that the first step adds to a destination that was overloaded. Further steps double, within its room.
+/// The fraction of its load that the first step adds to a destination that was overloaded. Further steps may double, within its room.
 const CAUTIOUS_STEP: f64 = 0.06;
 /// The fraction of a source's calls that may test its failing paths. It leaves a margin below 0.5%.
 const TEST_BUDGET: f64 = 0.004;
@@ -193,7 +193,11 @@ impl Recovery<'_> {
         // It is no place to hold calls, even if those elsewhere fail too.
         let is_lost = avoided.floor > 0.0 && run.mostly_fail() && path.history.last(PERSISTENT).mostly_fail();
         if is_still_bad || is_lost || path.errors().is_some_and(|symptom| fails_more(symptom.calls, VERDICT)) {
-            // A long queue fails calls until it has drained.
+            // A long queue fails calls until it has drained. A small share has too few calls to prove that there is one.
+            let wait = path.latest(self.scope.now).duration() - self.scope.round_trip(self.to);
+            if avoided.overloaded && wait > 5.0 * self.scope.latency() {
+                return Some(Finding::Overloaded);
+            }
             let is_draining = avoided.overloaded && self.scope.now < path.settled + LASTING;
             return (!(is_draining && self.scope.are_queued(self.to, run))).then_some(Finding::Faulty);
         }
@@ -315,9 +319,12 @@ impl Recovery<'_> {
     fn next_share(&self, path: &Path, avoided: &Avoided, added: f64) -> f64 {
         let rate = self.rate.max(0.1);
         if avoided.floor > 0.0 {
-            let cautious = (CAUTIOUS_STEP * self.scope.flow(self.to) / rate).max(2.0 * added);
+            // If it collapsed again, the other sources that make most of its calls would lose those too.
+            let flow = self.scope.flow(self.to) / rate;
+            let is_fragile = avoided.evidence.errors() > 0.5 && 2.0 * path.share < flow;
+            let cautious = (CAUTIOUS_STEP * flow).max(if is_fragile { 0.0 } else { 2.0 * added });
             let room = self.scope.room(self.to, 0.0).map_or(cautious, |room| room / rate);
-            let cautious = if self.fails_elsewhere() { cautious.max(room) } else { cautious.min(room) };
+            let cautious = if self.fails_elsewhere() && !is_fragile { cautious.max(room) } else { cautious.min(room) };
             let step = if avoided.overloaded { cautious } else { avoided.floor * (GROWTH - 1.0) };
             return (avoided.floor + step.clamp(FIRST_SHARE.0, LARGEST_STEP)).min(1.0);
         }

@@ -153,9 +153,11 @@ impl Scope<'_> {
     /// Whether calls queue on `path` and fewer are served than arrive. A cold cache only makes them slow.
     pub(super) fn falls_behind(&self, destination: &Locality, path: &Path) -> bool {
         let (latest, usual) = (path.latest(self.now), self.service.errors());
+        // The number of slow calls in progress varies by chance. Only new load or failures justify acting on a hint.
+        let fails = latest.against(self.prior(destination), Signal::Errors).is_worse(HINT);
+        let noise = path.callers.unheld(self.now) * if fails || self.now < path.gained + LASTING { 1.0 } else { 5.0 };
         let lacks = |calls: Counts| {
-            let expected = calls.issued * (1.0 - usual);
-            expected - calls.succeeded() > HINT * (1.0 + path.callers.unheld(self.now) + calls.issued * usual).sqrt()
+            calls.issued * (1.0 - usual) - calls.succeeded() > HINT * (1.0 + noise + calls.issued * usual).sqrt()
         };
         let is_recent = self.now < path.settled + WINDOW / 3;
         path.has_reported(self.now)

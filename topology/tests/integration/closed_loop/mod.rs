@@ -21,6 +21,7 @@ mod replay;
 mod run;
 mod stored;
 mod survey;
+mod survivors;
 mod world;
 
 /// The seeds to try.
