@@ -10,6 +10,7 @@ use super::counts::Counts;
 use super::endpoints::Generation;
 use super::model::{Destination, Sample};
 use super::parameters::*;
+use super::queue::Queue;
 use crate::feedback::{CapacitySource, Estimate};
 
 /// A load is proven once it has been carried for this long without trouble. Displaced calls need a whole window.
@@ -64,6 +65,8 @@ pub(super) struct Measured {
     /// The endpoints' weight, and when that last fell.
     weight: (f64, Duration),
     pub(super) load: f64,
+    #[serde(default)]
+    pub(super) queue: Queue,
     /// The least load in each part of the time that a proof takes, newest first, and when the newest began.
     carried: ([f32; 5], Duration),
     proven: (f64, Duration),
@@ -217,6 +220,7 @@ impl Measured {
         let elapsed = now.saturating_sub(std::mem::replace(&mut self.at, now));
         self.weight = (destination.weight, if destination.weight < self.weight.0 { now } else { self.weight.1 });
         self.load = (inflow.planned + destination.remote_load) / destination.weight;
+        self.queue.step(inflow.calls, inflow.usual_errors, elapsed, now);
         // Just after endpoints go, reports still count their calls.
         if now >= self.weight.1 + SUSTAINED {
             self.latest = served;

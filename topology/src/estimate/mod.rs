@@ -15,6 +15,7 @@ mod identities;
 mod model;
 mod parameters;
 mod path;
+mod queue;
 mod reach;
 mod recovery;
 pub mod replay;

@@ -28,6 +28,8 @@ const CAUTIOUS_STEP: f64 = 0.06;
 const TEST_BUDGET: f64 = 0.004;
 /// The most calls of one test that the budget pays for. Paying for more would delay the return of a healed path.
 const COSTLIEST_TEST: f64 = 20.0;
+/// How long a queue gets to show whether it grows or drains at a new share. If it does neither, its destination is only slow.
+const DRAINING: Duration = Duration::from_millis(7500);
 /// The number of steps over which the policy's failback ramp is spread.
 const STEPS: u32 = 5;
 
@@ -51,6 +53,9 @@ pub(super) struct Avoided {
     /// Whether a share above `floor` has overloaded its destination.
     #[serde(default)]
     pub(super) overloaded: bool,
+    /// How many steps have failed since that overload made most calls fail.
+    #[serde(default)]
+    relapses: u32,
     /// The share at which it is being tested. A restart ends the test.
     pub(super) step: Option<f64>,
 }
@@ -58,8 +63,8 @@ pub(super) struct Avoided {
 impl Avoided {
     /// A path that gets nothing. It has been unhealthy `since` a time when it had `share_before`.
     pub(super) fn new(evidence: Evidence, since: Duration, share_before: f64, generation: Generation) -> Self {
-        let (bad, least, floor, due) = (Counts::default(), 0.0, 0.0, since);
-        Self { evidence, bad, since, share_before, least, floor, due, generation, overloaded: false, step: None }
+        let (bad, least, floor, due, overloaded) = (Counts::default(), 0.0, 0.0, since, false);
+        Self { evidence, bad, since, share_before, least, floor, due, generation, overloaded, relapses: 0, step: None }
     }
 
     /// Keeps it at a `share` that should not overload its destination.
@@ -193,11 +198,7 @@ impl Recovery<'_> {
         // It is no place to hold calls, even if those elsewhere fail too.
         let is_lost = avoided.floor > 0.0 && run.mostly_fail() && path.history.last(PERSISTENT).mostly_fail();
         if is_still_bad || is_lost || path.errors().is_some_and(|symptom| fails_more(symptom.calls, VERDICT)) {
-            // A long queue fails calls until it has drained. A small share has too few calls to prove that there is one.
-            let wait = path.latest(self.scope.now).duration() - self.scope.round_trip(self.to);
-            if avoided.overloaded && wait > 5.0 * self.scope.latency() {
-                return Some(Finding::Overloaded);
-            }
+            // A long queue fails calls until it has drained.
             let is_draining = avoided.overloaded && self.scope.now < path.settled + LASTING;
             return (!(is_draining && self.scope.are_queued(self.to, run))).then_some(Finding::Faulty);
         }
@@ -215,10 +216,10 @@ impl Recovery<'_> {
         if let Some(failing) = failing.filter(|it| avoided.is_outdone_by(it.level, scope.answers(self.to))) {
             (avoided.evidence, avoided.bad) = (failing.evidence(), path.history.last(PERSISTENT));
         }
-        // Trying for more room costs nothing if the calls would fail anyway.
+        // Trying for more room costs nothing if the calls would fail anyway, unless the destination collapses again.
         let is_urgent = avoided.overloaded && self.fails_elsewhere();
         if is_urgent {
-            avoided.due = avoided.due.min(now + 2 * REPORTED);
+            avoided.due = avoided.due.min(now + 2 * REPORTED * (1 << avoided.relapses.min(8)));
         }
         let (mut avoided, Failback { hold_down, ramp, .. }) = (avoided.clone(), scope.context.policy.locality.failback);
         let found = path.has_reported(now).then(|| self.examine(path, &avoided)).flatten();
@@ -227,7 +228,8 @@ impl Recovery<'_> {
         // A hold-down protects calls that have found a working path.
         let is_rescued = self.others.values().any(|it| it.displaced() > SAMPLE && !it.is_unreachable());
         let is_refused = avoided.is_unreachable() && !scope.answers(self.to);
-        let is_draining = avoided.overloaded && measured < WINDOW && scope.are_queued(self.to, path.latest(now));
+        let is_draining =
+            avoided.overloaded && scope.queue(self.to, path).is_some_and(|it| measured < DRAINING || it.drains(now));
         let mut learns = false;
         let is_released = match (avoided.step, found) {
             _ if path.is_unreachable() && (succeeds || !(is_rescued || is_refused)) => true,
@@ -256,6 +258,7 @@ impl Recovery<'_> {
             (Some(_), Some(Finding::Healthy)) if avoided.is_unconfirmed() => true,
             // A shift restarts the run again and again, so that does not show how long the step has lasted.
             (Some(_), _) if now < avoided.due + if is_urgent { 2 * REPORTED } else { ramp / STEPS } => return false,
+            (Some(_), Some(Finding::Healthy)) if is_draining && path.strikes > 0 => return false,
             (Some(cap), Some(Finding::Healthy)) => {
                 let added = cap - std::mem::replace(&mut avoided.floor, cap);
                 (avoided.step, avoided.due) = (Some(self.next_share(path, &avoided, added)), now);
@@ -283,6 +286,7 @@ impl Recovery<'_> {
     fn take_back(&self, path: &mut Path, avoided: &mut Avoided, found: Finding) {
         let relief = path.share * (1.0 - self.scope.excess(self.to));
         let share = if avoided.step.is_some() { avoided.floor } else { relief.min(avoided.floor * RELIEF) };
+        avoided.relapses += u32::from(avoided.overloaded && avoided.step.is_some() && avoided.evidence.errors() > 0.5);
         avoided.hold(if found == Finding::Overloaded { share.max(FIRST_SHARE.0) } else { 0.0 });
         if avoided.is_unconfirmed() {
             avoided.bad = path.run;
@@ -319,12 +323,10 @@ impl Recovery<'_> {
     fn next_share(&self, path: &Path, avoided: &Avoided, added: f64) -> f64 {
         let rate = self.rate.max(0.1);
         if avoided.floor > 0.0 {
-            // If it collapsed again, the other sources that make most of its calls would lose those too.
-            let flow = self.scope.flow(self.to) / rate;
-            let is_fragile = avoided.evidence.errors() > 0.5 && 2.0 * path.share < flow;
-            let cautious = (CAUTIOUS_STEP * flow).max(if is_fragile { 0.0 } else { 2.0 * added });
+            let cautious = (CAUTIOUS_STEP * self.scope.flow(self.to) / rate).max(2.0 * added);
             let room = self.scope.room(self.to, 0.0).map_or(cautious, |room| room / rate);
-            let cautious = if self.fails_elsewhere() && !is_fragile { cautious.max(room) } else { cautious.min(room) };
+            let is_free = self.fails_elsewhere() && avoided.relapses == 0;
+            let cautious = if is_free { cautious.max(room) } else { cautious.min(room) };
             let step = if avoided.overloaded { cautious } else { avoided.floor * (GROWTH - 1.0) };
             return (avoided.floor + step.clamp(FIRST_SHARE.0, LARGEST_STEP)).min(1.0);
         }

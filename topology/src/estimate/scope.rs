@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use super::Context;
 use super::capacity::Capacity;
 use super::counts::{Counts, Signal};
 use super::endpoints::Generation;
@@ -10,6 +9,8 @@ use super::history::{PRIOR_LATENCY, prior};
 use super::model::Source;
 use super::parameters::*;
 use super::path::{Path, Suspect};
+use super::queue::Queue;
+use super::{Context, STEP};
 use crate::flat_map::FlatMap;
 use crate::names::Locality;
 use crate::plan::{Carries, PlannedLocality, TOLERANCE};
@@ -150,19 +151,22 @@ impl Scope<'_> {
         fits || accepted > room + 2.0 * TOLERANCE * full
     }
 
-    /// Whether calls queue on `path` and fewer are served than arrive. A cold cache only makes them slow.
+    /// The queue at `destination`, if the calls of `path` wait in one. Another source's calls may be slow by themselves.
+    pub(super) fn queue(&self, destination: &Locality, path: &Path) -> Option<&Queue> {
+        let queue = &self.capacities.get(destination)?.measured.queue;
+        let own = Counts { held: 0.0, ..path.latest(self.now) };
+        let is_spared = queue.latest.against(own, Signal::Latency).is_worse(HINT);
+        (self.are_queued(destination, queue.latest) && !is_spared).then_some(queue)
+    }
+
+    /// Whether the calls of `path` wait in a queue that grows, or that fails calls. A cold cache only makes them slow.
     pub(super) fn falls_behind(&self, destination: &Locality, path: &Path) -> bool {
-        let (latest, usual) = (path.latest(self.now), self.service.errors());
-        // The number of slow calls in progress varies by chance. Only new load or failures justify acting on a hint.
-        let fails = latest.against(self.prior(destination), Signal::Errors).is_worse(HINT);
-        let noise = path.callers.unheld(self.now) * if fails || self.now < path.gained + LASTING { 1.0 } else { 5.0 };
-        let lacks = |calls: Counts| {
-            calls.issued * (1.0 - usual) - calls.succeeded() > HINT * (1.0 + noise + calls.issued * usual).sqrt()
-        };
-        let is_recent = self.now < path.settled + WINDOW / 3;
-        path.has_reported(self.now)
-            && self.are_queued(destination, latest)
-            && (lacks(latest) || lacks(if is_recent { path.run } else { path.history.last(8) }))
+        // A queue that a new share starts needs no report from every caller. After a limit, old reports would lower it again.
+        let is_early = path.avoided.is_none() && self.now >= path.settled + 3 * STEP;
+        self.queue(destination, path).is_some_and(|queue| {
+            let grows = queue.grows(path.settled, self.now);
+            if path.has_reported(self.now) { grows || queue.fails } else { grows && is_early }
+        })
     }
 
     /// Whether `destination` has more load than any of the service's destinations has carried.

@@ -124,7 +124,7 @@ impl Shift {
             Signal::Errors => is_better && (self.steps == 0 || self.evidence + compared.strength >= VERDICT),
         };
         // A receiver that begins to queue has no room for more.
-        let is_full = |to| field.scope.is_beyond_proof(to) && field.scope.are_queued(to, field.paths[to].latest(now));
+        let is_full = |to| field.scope.is_beyond_proof(to) && field.scope.queue(to, &field.paths[to]).is_some();
         if !is_clear || (here.errors() < 0.5 && receivers.iter().any(is_full)) {
             return None;
         }

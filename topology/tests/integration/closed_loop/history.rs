@@ -38,11 +38,14 @@ pub struct History {
     capacity: f64,
 }
 
-/// Two or three regions, whose busiest zone runs at 15 to 80%. The first zone has 25 to 2,000 calls a second. The last two
-/// callers are a job and a tenant.
+/// Added to a seed, it draws a service that runs in one region, and so may have nowhere else to send its calls.
+pub const IN_ONE_REGION: u64 = 1_000_000_000;
+
+/// Two or three regions, whose busiest zone runs at 15 to 80%, or one at 15 to 90%. The first zone has 25 to 2,000 calls a
+/// second. The last two callers are a job and a tenant.
 fn random_world(random: &mut Random, seed: u64) -> World {
     let (zones, size) = (2 + random.below(2), random.magnitude(2.0, 12.0));
-    let regions = 0..2 + random.below(2);
+    let (regions, busiest) = if seed < IN_ONE_REGION { (0..2 + random.below(2), 0.8) } else { (0..1, 0.9) };
     let mut pods = || (size * random.between(0.7, 1.4)).round() as u32;
     let pods: Vec<Vec<u32>> = regions.map(|_| (0..zones).map(|_| pods()).collect()).collect();
     let has_targets = random.unit() < 0.85;
@@ -56,7 +59,7 @@ fn random_world(random: &mut Random, seed: u64) -> World {
         let rate = per_pod * f64::from(world.zones[zone].pods) * random.between(0.5, 1.0);
         world = world.with_callers(zone, 1, rate);
     }
-    world = world.with_capacity(per_pod / random.between(0.15, 0.8));
+    world = world.with_capacity(per_pod / random.between(0.15, busiest));
     (world.lagging, world.latency, world.deadline) = (true, random.magnitude(0.002, 0.05), random.magnitude(0.5, 5.0));
     // In a queue beyond the deadline, successes collapse.
     world.queue = [0.1, 0.4, 2.0 * world.deadline][random.below(3)];
@@ -114,6 +117,11 @@ impl History {
                 _ => 0..world.zones.len(),
             };
             let zones = if matches!(kind, Kind::Unready) && zones.start >= region { region..region + 1 } else { zones };
+            let zones = match kind {
+                Kind::Unready if region == world.zones.len() => 0..1,
+                _ if zones.start == world.zones.len() => region - 1..region,
+                _ => zones,
+            };
             let seconds = start..start + random.magnitude(5.0, 120.0);
             start = random.between(start, seconds.end + 15.0);
             Event { kind, zones, seconds }

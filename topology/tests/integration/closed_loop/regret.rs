@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use portolan_topology::feedback::Mode;
 
 use super::chooser::{choose, spare_room};
-use super::for_seeds;
-use super::history::History;
+use super::history::{History, IN_ONE_REGION};
 use super::run::Run;
 use super::world::{DT, World};
+use super::{for_seeds, most_by_chance};
 
 /// The expected calls and failures from the first event on.
 #[derive(Default)]
@@ -93,6 +93,11 @@ struct Regret {
 impl Regret {
     fn of(seed: u64) -> Self {
         Self::with(seed, &with_mode(seed, Mode::Enforce).0)
+    }
+
+    /// The default leaves partial faults alone, so they count only for its harm.
+    fn of_the_default(seed: u64) -> Self {
+        Self::with(seed, &with(seed, Run::for_outages).0.of_nearly_every_call())
     }
 
     fn with(seed: u64, on: &Failures) -> Self {
@@ -210,11 +215,19 @@ fn regret() {
     assert!(benefit >= 0.75 || count < 100, "the benefit is {benefit}");
 }
 
-/// The default leaves partial faults alone, so they count only for its harm.
 #[test]
 fn harm_of_the_default() {
-    let all = for_seeds(|seed| Regret::with(seed, &with(seed, Run::for_outages).0.of_nearly_every_call()));
+    let all = for_seeds(Regret::of_the_default);
     let (count, (harmed, long, _)) = (all.len(), figures(all));
     assert!(100 * long.len() <= count, "{long:?}");
     assert!(100 * harmed.len() <= count, "{harmed:?}");
+}
+
+/// A service in one region often has no room for a failed zone's calls, so it is harmed more often than the others.
+#[test]
+fn harm_in_one_region() {
+    let all = for_seeds(|seed| Regret::of_the_default(IN_ONE_REGION + seed));
+    let (count, (harmed, long, _)) = (all.len(), figures(all));
+    assert!(100 * long.len() <= count, "{long:?}");
+    assert!(harmed.len() <= most_by_chance(0.016, count), "{harmed:?}");
 }
