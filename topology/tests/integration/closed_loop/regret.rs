@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use portolan_topology::feedback::Mode;
 
 use super::chooser::{choose, spare_room};
+use super::for_seeds;
 use super::history::{History, IN_ONE_REGION};
 use super::run::Run;
 use super::world::{DT, World};
-use super::{for_seeds, most_by_chance};
 
 /// The expected calls and failures from the first event on.
 #[derive(Default)]
@@ -215,19 +215,20 @@ fn regret() {
     assert!(benefit >= 0.75 || count < 100, "the benefit is {benefit}");
 }
 
-#[test]
-fn harm_of_the_default() {
-    let all = for_seeds(Regret::of_the_default);
+fn assert_default_does_little_harm(first_seed: u64) {
+    let all = for_seeds(|seed| Regret::of_the_default(first_seed + seed));
     let (count, (harmed, long, _)) = (all.len(), figures(all));
     assert!(100 * long.len() <= count, "{long:?}");
     assert!(100 * harmed.len() <= count, "{harmed:?}");
 }
 
-/// A service in one region often has no room for a failed zone's calls, so it is harmed more often than the others.
+#[test]
+fn harm_of_the_default() {
+    assert_default_does_little_harm(0);
+}
+
+/// A service in one region often has no room for a failed zone's calls.
 #[test]
 fn harm_in_one_region() {
-    let all = for_seeds(|seed| Regret::of_the_default(IN_ONE_REGION + seed));
-    let (count, (harmed, long, _)) = (all.len(), figures(all));
-    assert!(100 * long.len() <= count, "{long:?}");
-    assert!(harmed.len() <= most_by_chance(0.016, count), "{harmed:?}");
+    assert_default_does_little_harm(IN_ONE_REGION);
 }
