@@ -52,7 +52,9 @@ pub(super) struct Path {
     pub(super) run: Counts,
     /// Its share in the served plan.
     pub(super) share: f64,
-    /// When that last rose by a tenth.
+    /// The limit that this plan was made with. A trial raises it, and the present step may already have set another.
+    pub(super) limit: Option<f64>,
+    /// When its share last rose by a tenth.
     pub(super) gained: Duration,
     /// Its share when its source last had no limits.
     pub(super) share_without_limits: f64,
@@ -118,7 +120,7 @@ impl Path {
 
     /// Whether it has calls in spite of its limit, because nothing else can take them.
     pub(super) fn is_forced(&self) -> bool {
-        self.cap().is_some_and(|cap| self.share > cap + SAMPLE)
+        self.cap().is_some_and(|cap| self.share > cap.max(self.limit.unwrap_or(0.0)) + SAMPLE)
     }
 
     /// Its limit, apart from a shift.

@@ -106,8 +106,8 @@ impl Avoided {
     pub(super) fn state(&self) -> PathState {
         match self.step {
             _ if self.is_unconfirmed() => PathState::Suspect,
-            Some(_) if self.is_unreachable() || self.floor > 0.0 => PathState::Recovering,
             None if self.is_unreachable() && self.floor == 0.0 => PathState::Unreachable,
+            step if self.is_unreachable() || (step.is_some() && self.floor > 0.0) => PathState::Recovering,
             _ => PathState::Degraded,
         }
     }

@@ -17,7 +17,7 @@ impl Shift {
         self.origins.retain(|to, _| !field.paths[to].is_unreachable());
         // The planner returns calls that can go nowhere else, and its plan without faults may have changed.
         let changed = field.paths.iter().filter_map(|(to, path)| {
-            let (cap, is_origin) = (self.cap(to, field.paths).or(path.cap())?, self.origins.contains_key(to));
+            let (cap, is_origin) = (path.limit?, self.origins.contains_key(to));
             let has_gained = path.share > REMAINDER + if is_origin { self.share_before(to) } else { cap };
             let has_lost = is_origin && path.share > 0.0 && path.share < cap - REMAINDER;
             let is_settled = now >= path.settled + REPORTED && !path.is_unreachable();
@@ -108,7 +108,8 @@ impl Shift {
                     match path.avoided.as_mut().zip(room.filter(|room| *room < 1.0)) {
                         Some((avoided, room)) => {
                             avoided.hold(room);
-                            avoided.due = now;
+                            // Any sooner, the next step would add the same room again.
+                            avoided.due = now + 2 * REPORTED;
                         }
                         None => path.release(now),
                     }

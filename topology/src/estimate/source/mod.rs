@@ -21,6 +21,7 @@ use super::recovery::{Avoided, Recovery};
 use super::scope::Scope;
 use super::shift::Shift;
 use crate::feedback::{Limit, Mode, Modes};
+use crate::flat_map::FlatMap;
 use crate::names::Locality;
 use crate::plan::PlannedLocality;
 
@@ -168,10 +169,12 @@ impl Paths {
     fn follow_plan(&mut self, scope: &Scope<'_>) {
         let (Modes { unreachable, degraded, outages_only, .. }, has_limits) = (scope.context.modes, self.has_limits());
         let is_enforced = degraded == Mode::Enforce && (!outages_only || self.has_outage(scope.now));
+        let limits = FlatMap::from_iter(self.limits(scope.context.modes).map(|(to, it)| (to.clone(), it.share())));
         self.add(scope.used());
         self.paths.retain(|to, path| {
             let planned = scope.planned(to);
             let before = std::mem::replace(&mut path.share, planned.map_or(0.0, |planned| planned.share));
+            path.limit = limits.get(to).copied();
             let has_jumped = has_limits && path.share > before + LARGEST_TRIAL / 2.0;
             if has_jumped && self.shift.is_none() && path.avoided.is_none() {
                 path.restart(scope.now);

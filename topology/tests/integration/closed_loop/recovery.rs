@@ -1,7 +1,9 @@
 //! A path that was left is judged by what its calls show now.
 
+use portolan_topology::estimate::{Evidence, PathState, PathStatus};
+
 use super::each_seed;
-use super::faults::failing;
+use super::faults::{DROPPED, failing};
 use super::history::History;
 use super::run::{MODES, Run};
 use super::world::{DT, Fault, World};
@@ -49,5 +51,45 @@ fn no_test_of_a_healed_path_stays_undecided() {
             history.apply(&mut run.world, now);
         });
         assert!(run.feedback.limits.is_empty(), "{because}{}", run.story());
+    }
+}
+
+/// The largest shares of two zones in the minute after the second has healed, and the other region has begun to fail 30% of the
+/// calls. The first zone keeps its `fault`. The second has room for half of the calls.
+fn after_a_small_zone_heals(mode: fn(Run) -> Run, fault: Fault, rate: f64, seed: u64) -> (Run, [f64; 2]) {
+    let mut world = World::new(&[&[6, 2], &[60, 60]], &[1], seed).with_capacity(rate / 2.0);
+    (world.queue, world.lagging) = (2.0 * world.deadline, true);
+    let mut run = mode(Run::new(world.with_callers(0, 2, rate)));
+    run.run(60.0).world.zones[..2].iter_mut().for_each(|zone| zone.fault = fault);
+    run.run(15.0).world.zones[1].fault = Fault::default();
+    run.world.zones[2..].iter_mut().for_each(|zone| zone.fault = failing(0.3));
+    let minute = run.run(60.0).during(75.0..135.0);
+    let largest = [0, 1].map(|zone| minute.iter().map(|it| it.shares[zone]).fold(0.0, f64::max));
+    (run, largest)
+}
+
+#[test]
+fn a_small_zone_that_passes_its_trial_gets_its_calls_in_steps() {
+    for (mode, fault) in MODES.into_iter().flat_map(|mode| [(mode, failing(1.0)), (mode, DROPPED)]) {
+        each_seed(|seed| {
+            let (run, [_, healed]) = after_a_small_zone_heals(mode, fault, 200.0, seed);
+            expect!(run, healed, >= 0.4);
+            expect!(run, healed, <= 0.68);
+            // It answers, so it is not degraded for a lack of connections.
+            let shown = |it: &PathStatus| (it.state, it.evidence) == (PathState::Degraded, Evidence::NoConnection);
+            expect!(run, run.transitions.iter().any(|(_, it)| shown(it)), == false);
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn calls_that_overload_one_zone_do_not_go_back_to_one_that_fails_them_all() {
+    for mode in MODES {
+        each_seed(|seed| {
+            let (run, [failing, _]) = after_a_small_zone_heals(mode, failing(1.0), 50.0, seed);
+            expect!(run, failing, <= 0.15);
+            Ok(())
+        });
     }
 }
