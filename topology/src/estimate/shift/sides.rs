@@ -28,10 +28,10 @@ pub(super) fn sides(here: &[&Path], there: &[&Path]) -> (Counts, Counts) {
     (all(here) + absent.scaled(-1.0), all(there))
 }
 
-/// Whether some caller clearly fails more `here` than `there`.
-pub(super) fn is_paying(here: &[&Path], there: &[&Path]) -> bool {
+/// Whether some caller fails more `here` than `there`, with this `strength`.
+pub(super) fn is_paying(here: &[&Path], there: &[&Path], strength: f64) -> bool {
     let (here, there) = (by_caller(here), by_caller(there));
-    let needed = VERDICT + (here.len() as f64).ln();
+    let needed = strength + (here.len() as f64).ln();
     let pairs = here.iter().filter_map(|(id, run)| Some((*run, *there.get(id)?)));
     let all = (here.values().copied().sum(), there.values().copied().sum());
     pairs.chain([all]).any(|(here, there)| here.at_best().against(there, Signal::Errors).is_worse(needed))

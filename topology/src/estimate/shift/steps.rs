@@ -102,8 +102,9 @@ impl Shift {
     fn compare(&mut self, here: Counts, there: Counts, receivers: &[Locality], field: &mut Field<'_>) -> Option<End> {
         let (signal, now, origins) = (self.signal(), field.scope.now, self.origins(field.paths));
         let others = Vec::from_iter(receivers.iter().map(|to| &*field.paths[to]));
-        if here.errors() < 0.5 && is_paying(&others, &origins) {
-            return Some(End::Harmful);
+        // A small caller needs longer to show its harm than the others need to show their gain.
+        if here.errors() < 0.5 && is_paying(&others, &origins, HINT) {
+            return is_paying(&others, &origins, VERDICT).then_some(End::Harmful);
         }
         let (kept, whole) = (self.kept(field.paths), self.whole());
         // One step may catch no burst, so the earlier ones count too.

@@ -380,3 +380,16 @@ fn the_last_working_region_hangs_twice_beside_one_that_fails_some_calls() {
         Ok(())
     });
 }
+
+/// Its first reports from the other regions have too few calls for a verdict.
+#[test]
+fn a_small_caller_is_not_moved_beyond_its_deadline() {
+    each_seed(|seed| {
+        let mut run = lagging(World::standard(150.0, seed).with_callers(0, 1, 20.0));
+        run.world.callers.last_mut().unwrap().deadline = run.world.latency + 0.035;
+        run.run(40.0).world.zones[..2].iter_mut().for_each(|zone| zone.fault = failing(0.3));
+        let at_home = run.run(55.0).fraction(40.0..95.0, |calls| calls.by_zone[0] + calls.by_zone[1]);
+        expect!(run, at_home, >= 0.8);
+        Ok(())
+    });
+}
