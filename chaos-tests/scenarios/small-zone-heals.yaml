@@ -9,7 +9,6 @@ spec:
   select:
     zone: {zone: first}
     small: {zone: second}
-    home: {region: first}
     near: {region: second}
     far: {region: third}
   services:
