@@ -100,23 +100,26 @@ impl ToSeat for Member {
 
 #[tokio::test(start_paused = true)]
 async fn a_write_that_was_acknowledged_just_before_the_loss_is_recovered() {
-    let (group, nodes, leader) = three().await;
-    let survivor = (leader + 1) % 3;
-    *group.wires.speed.lock() = Some((1 << 20, Duration::from_millis(100)));
-    group.wires.cut.lock().extend([NAMES[(leader + 2) % 3], "d"].map(str::to_owned));
-    let mut committed = nodes[leader].instance().raft.metrics();
-    let next = Some(last_index(&nodes[leader]) + 1);
-    let lose_leader = async {
-        committed.wait_for(|now| now.last_log_index == next).await.unwrap();
-        // The entry is on its way; the commit index that follows it will not arrive.
-        tokio::time::sleep(Duration::from_millis(10)).await;
-        group.wires.cut.lock().insert(NAMES[leader].to_owned());
-    };
-    let (written, ()) = tokio::join!(nodes[leader].write(command("last", 10)), lose_leader);
-    written.unwrap();
-    assert!(keys(&nodes[survivor]).is_empty());
-    nodes[survivor].recover(None, false).await.unwrap();
-    assert_eq!(keys(&nodes[survivor]), ["Drain/last"]);
+    // An entry waits for a heartbeat that is on its way, so the write begins at each phase of one.
+    for phase in (0..1000).step_by(50).map(Duration::from_millis) {
+        let (group, nodes, leader) = three().await;
+        let survivor = (leader + 1) % 3;
+        *group.wires.speed.lock() = Some((1 << 20, Duration::from_millis(100)));
+        tokio::time::sleep(phase).await;
+        group.wires.cut.lock().extend([NAMES[(leader + 2) % 3], "d"].map(str::to_owned));
+        let mut received = nodes[survivor].instance().raft.metrics();
+        let next = Some(last_index(&nodes[leader]) + 1);
+        let lose_leader = async {
+            received.wait_for(|now| now.last_log_index == next).await.unwrap();
+            // The acknowledgement is on its way; the commit index that follows it will not arrive.
+            group.wires.cut.lock().insert(NAMES[leader].to_owned());
+        };
+        let (written, ()) = tokio::join!(nodes[leader].write(command("last", 10)), lose_leader);
+        written.unwrap();
+        assert!(keys(&nodes[survivor]).is_empty());
+        nodes[survivor].recover(None, false).await.unwrap();
+        assert_eq!(keys(&nodes[survivor]), ["Drain/last"]);
+    }
 }
 
 #[tokio::test(start_paused = true)]
