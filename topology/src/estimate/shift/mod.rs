@@ -18,6 +18,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use self::sides::ByCaller;
+pub(super) use self::sides::is_partial;
 use self::streams::OpenCalls;
 use super::counts::{Comparison, Counts, Signal};
 use super::history::Symptom;
@@ -56,6 +58,9 @@ pub(super) struct Shift {
     evidence: f64,
     /// Whether the origins still failed more when half of their calls had left.
     pub(super) confirmed: bool,
+    /// Each caller's calls on the origins during the trial.
+    #[serde(default)]
+    tried: ByCaller,
     /// The comparison behind the last step.
     compared: Option<Comparison>,
     /// Whether only some callers have the errors, as with a quota.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::sides::lead;
+use super::sides::{by_caller, is_paying, lead};
 use super::{Field, REMAINDER, Sampled, Shift};
 use crate::estimate::counts::{Comparison, Counts, Signal};
 use crate::estimate::parameters::*;
@@ -129,6 +129,9 @@ impl Shift {
     /// Whether the avoided path to `to` does at least as well as the origins do `here`, once its trial shows that.
     fn may_return(&self, to: &Locality, here: Counts, field: &Field<'_>) -> Option<bool> {
         let path = &*field.paths[to];
+        if here.errors() < 0.5 && is_paying(&by_caller(&[path]), &by_caller(&self.origins(field.paths)), DECISION) {
+            return Some(false);
+        }
         // Its slowness does not matter while the origins fail.
         let fault = path.fault().filter(|(signal, ..)| *signal == Signal::Errors || *signal == self.signal());
         let (own, (signal, usual, left_at)) = (path.run, fault.unwrap_or_default());

@@ -9,9 +9,11 @@ use crate::estimate::history::Symptom;
 use crate::estimate::parameters::*;
 use crate::estimate::path::{MISSING, Path};
 
+pub(super) type ByCaller = BTreeMap<u64, Counts>;
+
 /// Each caller's calls on `paths` at the present shares.
-fn by_caller(paths: &[&Path]) -> BTreeMap<u64, Counts> {
-    let mut all: BTreeMap<u64, Counts> = BTreeMap::new();
+pub(super) fn by_caller(paths: &[&Path]) -> ByCaller {
+    let mut all = ByCaller::new();
     paths.iter().flat_map(|path| path.callers.runs()).for_each(|(id, run)| *all.entry(id).or_default() += run);
     all
 }
@@ -29,8 +31,7 @@ pub(super) fn sides(here: &[&Path], there: &[&Path]) -> (Counts, Counts) {
 }
 
 /// Whether some caller fails more `here` than `there`, with this `strength`.
-pub(super) fn is_paying(here: &[&Path], there: &[&Path], strength: f64) -> bool {
-    let (here, there) = (by_caller(here), by_caller(there));
+pub(super) fn is_paying(here: &ByCaller, there: &ByCaller, strength: f64) -> bool {
     let needed = strength + (here.len() as f64).ln();
     let pairs = here.iter().filter_map(|(id, run)| Some((*run, *there.get(id)?)));
     let all = (here.values().copied().sum(), there.values().copied().sum());
@@ -38,7 +39,7 @@ pub(super) fn is_paying(here: &[&Path], there: &[&Path], strength: f64) -> bool 
 }
 
 /// Whether `symptom` clearly spares the callers that make a fifth of the calls `here`, and no other fails nearly every call.
-pub(super) fn is_partial(here: &[&Path], symptom: &Symptom) -> bool {
+pub(in crate::estimate) fn is_partial(here: &[&Path], symptom: &Symptom) -> bool {
     // A caller whose hung calls have yet to reach their deadline is not spared.
     let runs = || here.iter().flat_map(|path| path.callers.strict_runs()).map(Counts::at_worst);
     let spared: Counts = runs().filter(|run| symptom.shows_in(*run) <= -DECISION).sum();

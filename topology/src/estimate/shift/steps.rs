@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::sides::{is_partial, is_paying, sides};
+use super::sides::{by_caller, is_partial, is_paying, sides};
 use super::{End, Field, REMAINDER, Shift};
 use crate::estimate::counts::{Counts, Signal};
 use crate::estimate::parameters::*;
@@ -80,7 +80,8 @@ impl Shift {
             let is_full = |to: &&Locality| field.scope.are_queued(to, field.paths[*to].run);
             let needs_room = self.symptom.calls.mostly_fail() && as_bad.iter().all(is_full);
             if self.steps > 0 && !self.is_shared && !needs_room && as_bad.len() == receivers.len() {
-                return Some(End::Followed);
+                let is_left = !as_bad.iter().any(|to| is_strained(to)) && self.helps_callers(&receivers, field);
+                return Some(if is_left { End::Left } else { End::Followed });
             }
             self.is_shared |= self.steps == 0 && !is_overdue && !as_bad.iter().all(|to| is_strained(to));
             as_bad.into_iter().for_each(|to| self.add(to, field));
@@ -98,13 +99,28 @@ impl Shift {
         self.compare(here, there, &receivers, field)
     }
 
+    /// Whether some caller gains on the receivers although they have most of the calls, and none has lost since the trial.
+    /// One caller's quota can make the totals look alike.
+    fn helps_callers(&self, receivers: &[Locality], field: &Field<'_>) -> bool {
+        let received = by_caller(&Vec::from_iter(receivers.iter().map(|to| &*field.paths[to])));
+        (self.signal() == Signal::Errors && !self.is_partial && self.kept(field.paths) < 0.505)
+            && is_paying(&by_caller(&self.origins(field.paths)), &received, VERDICT)
+            && !is_paying(&received, &self.tried, HINT)
+    }
+
     /// Takes a step if the receivers, with the calls `there`, do better.
     fn compare(&mut self, here: Counts, there: Counts, receivers: &[Locality], field: &mut Field<'_>) -> Option<End> {
         let (signal, now, origins) = (self.signal(), field.scope.now, self.origins(field.paths));
         let others = Vec::from_iter(receivers.iter().map(|to| &*field.paths[to]));
+        if self.steps == 0 {
+            self.tried = by_caller(&origins);
+        }
+        let (received, left) = (by_caller(&others), by_caller(&origins));
+        // A caller's quota may have run out on the origins too, while they had its calls.
+        let pays = |strength| is_paying(&received, &left, strength) && is_paying(&received, &self.tried, HINT);
         // A small caller needs longer to show its harm than the others need to show their gain.
-        if here.errors() < 0.5 && is_paying(&others, &origins, HINT) {
-            return is_paying(&others, &origins, VERDICT).then_some(End::Harmful);
+        if here.errors() < 0.5 && pays(HINT) {
+            return pays(VERDICT).then_some(End::Harmful);
         }
         let (kept, whole) = (self.kept(field.paths), self.whole());
         // One step may catch no burst, so the earlier ones count too.

@@ -12,7 +12,7 @@ use crate::estimate::parameters::*;
 use crate::estimate::path::{Path, Suspect};
 use crate::estimate::recovery::Avoided;
 use crate::estimate::scope::Scope;
-use crate::estimate::shift::{End, Field, Shift};
+use crate::estimate::shift::{End, Field, Shift, is_partial};
 use crate::feedback::Mode;
 use crate::names::Locality;
 use crate::plan::{Reason, Route, Tier};
@@ -40,8 +40,10 @@ impl Relapse {
     fn allows(&self, suspect: &Suspect, to: &Locality, path: &Path, scope: &Scope<'_>) -> bool {
         let (signal, recent, now) = (suspect.symptom.comparison.signal, path.history.last(PERSISTENT), scope.now);
         // The earlier sample is small, and would never show a difference by itself.
-        recent.against(self.symptom.calls.scaled(4.0), signal).is_worse(SUSPICION)
-            || path.change(path.settled, now).is_some_and(|it| it.comparison.excess() > 0.0)
+        let has_risen = recent.against(self.symptom.calls.scaled(4.0), signal).is_worse(SUSPICION)
+            || path.change(path.settled, now).is_some_and(|it| it.comparison.excess() > 0.0);
+        // Errors that still spare some callers are the same quota, however much they vary.
+        (has_risen && !(suspect.fails() && is_partial(&[path], &suspect.symptom)))
             || path.is_down(now)
             || (recent.mostly_fail() && scope.are_queued(to, recent))
             || (signal == Signal::Latency

@@ -3,6 +3,7 @@
 use portolan_topology::estimate::PathState;
 use portolan_topology::feedback::Mode;
 
+use super::faults::failing;
 use super::random::Random;
 use super::run::Run;
 use super::world::{Calls, DT, Method, World};
@@ -94,6 +95,37 @@ fn a_tenant_exceeds_its_quota() {
             (tenant.quota, tenant.rate) = (20.0, into.map_or(10.0, |_| 60.0 * excess));
         });
     }
+}
+
+/// The tenant's client ejects pods that reject its calls, which leaves it even less quota.
+#[test]
+fn a_quota_that_tightens_is_tried_only_once() {
+    each_seed(|seed| {
+        let mut run = Run::new(World::standard(200.0, seed).with_callers(0, 1, 0.0));
+        run.world.lagging = true;
+        run.run(START).world.callers[1].rate = 240.0;
+        for pods in [3.0, 1.0, 2.0, 1.0] {
+            run.world.callers[1].quota = 40.0 * pods / 3.0;
+            run.run(15.0);
+        }
+        expect!(run, run.fraction(START + 15.0..run.time(), |calls| calls.by_zone[0]), >= 0.99);
+        Ok(())
+    });
+}
+
+/// The zone's own fault must not pass for more of the quota.
+#[test]
+fn a_zone_that_fails_beside_a_quota_is_left() {
+    each_seed(|seed| {
+        let mut run = Run::new(World::standard(200.0, seed).with_callers(0, 1, 0.0));
+        run.world.lagging = true;
+        let tenant = &mut run.run(START).world.callers[1];
+        (tenant.rate, tenant.quota) = (240.0, 40.0);
+        run.run(20.0).world.zones[0].fault = failing(0.3);
+        run.run(30.0);
+        expect!(run, run.fraction(START + 35.0..run.time(), |calls| calls.by_zone[0]), <= 0.05);
+        Ok(())
+    });
 }
 
 /// A front end makes the calls of all tenants, so no caller is spared.
