@@ -45,9 +45,18 @@ pub enum Limit {
         /// A fraction from 0 to 1.
         share: f64,
     },
+    /// Like [`Limit::Degraded`], while the calls of an unreachable path overload the destination. Clients drop those that can go
+    /// nowhere else: see [`Plan::dropped`](crate::plan::Plan::dropped).
+    #[non_exhaustive]
+    Overloaded {
+        /// A fraction from 0 to 1.
+        share: f64,
+        /// Whether the rest may go to any region, as with [`Limit::Failing`].
+        failing: bool,
+    },
 }
 
-/// Earlier releases know only these two states, and read a recovering or failing path as degraded.
+/// Earlier releases know only these two states, and read every path with a share as degraded.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", tag = "state")]
 enum EncodedLimit {
@@ -58,6 +67,8 @@ enum EncodedLimit {
         recovering: bool,
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         failing: bool,
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        overloaded: bool,
     },
 }
 
@@ -66,6 +77,7 @@ impl From<EncodedLimit> for Limit {
         match encoded {
             EncodedLimit::Unreachable => Self::Unreachable,
             EncodedLimit::Degraded { share, recovering: true, .. } => Self::Recovering { share },
+            EncodedLimit::Degraded { share, overloaded: true, failing, .. } => Self::Overloaded { share, failing },
             EncodedLimit::Degraded { share, failing: true, .. } => Self::Failing { share },
             EncodedLimit::Degraded { share, .. } => Self::Degraded { share },
         }
@@ -76,9 +88,12 @@ impl From<Limit> for EncodedLimit {
     fn from(limit: Limit) -> Self {
         match limit {
             Limit::Unreachable => Self::Unreachable,
-            Limit::Degraded { share } => Self::Degraded { share, recovering: false, failing: false },
-            Limit::Recovering { share } => Self::Degraded { share, recovering: true, failing: false },
-            Limit::Failing { share } => Self::Degraded { share, recovering: false, failing: true },
+            _ => Self::Degraded {
+                share: limit.share(),
+                recovering: matches!(limit, Limit::Recovering { .. }),
+                failing: limit.is_failing(),
+                overloaded: matches!(limit, Limit::Overloaded { .. }),
+            },
         }
     }
 }
@@ -89,8 +104,16 @@ impl Limit {
     pub fn share(self) -> f64 {
         match self {
             Self::Unreachable => 0.0,
-            Self::Degraded { share } | Self::Recovering { share } | Self::Failing { share } => share,
+            Self::Degraded { share }
+            | Self::Recovering { share }
+            | Self::Failing { share }
+            | Self::Overloaded { share, .. } => share,
         }
+    }
+
+    /// Whether the calls above it may go to any region.
+    pub(crate) fn is_failing(self) -> bool {
+        matches!(self, Self::Failing { .. } | Self::Overloaded { failing: true, .. })
     }
 }
 

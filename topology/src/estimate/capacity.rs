@@ -65,6 +65,9 @@ pub(super) struct Measured {
     /// The endpoints' weight, and when that last fell.
     weight: (f64, Duration),
     pub(super) load: f64,
+    /// Whether a failover has overloaded it, and it has been in trouble since. Its own callers' retries can keep that up.
+    #[serde(default)]
+    pub(super) is_overrun: bool,
     #[serde(default)]
     pub(super) queue: Queue,
     /// The least load in each part of the time that a proof takes, newest first, and when the newest began.
@@ -88,8 +91,9 @@ pub(super) struct Inflow {
     /// Calls per second: by their shares, and as reported.
     pub(super) planned: f64,
     pub(super) calls: Counts,
-    /// Whether limits have moved some of them there.
+    /// Whether limits have moved some of them there, and whether it has had no room for more of those.
     pub(super) is_displaced: bool,
+    pub(super) is_held: bool,
     /// The service's usual error ratio: answers such as NOT_FOUND are served calls too.
     pub(super) usual_errors: f64,
     /// Whether some path to it is not healthy.
@@ -220,6 +224,7 @@ impl Measured {
         let elapsed = now.saturating_sub(std::mem::replace(&mut self.at, now));
         self.weight = (destination.weight, if destination.weight < self.weight.0 { now } else { self.weight.1 });
         self.load = (inflow.planned + destination.remote_load) / destination.weight;
+        self.is_overrun = inflow.troubled && (self.is_overrun || inflow.is_held);
         self.queue.step(inflow.calls, inflow.usual_errors, elapsed, now);
         // Just after endpoints go, reports still count their calls.
         if now >= self.weight.1 + SUSTAINED {

@@ -186,6 +186,7 @@ impl Estimator {
                     state: PathState::Healthy,
                     for_ms: logged.for_ms + now.saturating_sub(*at).as_millis() as u64,
                     share: path.share,
+                    dropped: None,
                     ..logged.clone()
                 }),
                 (None, None) => {}

@@ -220,4 +220,7 @@ pub struct PathStatus {
     /// Whether the evidence is that of many services about the destination's zone.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub zone_wide: bool,
+    /// The fraction of the source's calls that its clients drop, if this is one of the overloaded paths that cannot take them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dropped: Option<f64>,
 }

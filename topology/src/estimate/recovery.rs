@@ -146,15 +146,16 @@ impl Recovery<'_> {
         spans.windows(2).map(|pair| (pair[1] + pair[0].scaled(-1.0)).errors()).fold(1.0, f64::min)
     }
 
-    /// Whether another path in use fails most calls. Fewer errors count too if this path's destination is within the proven
-    /// load, or if limits have moved calls there.
+    /// Whether calls are dropped, or another path in use fails most. Fewer errors count too if this path's destination is
+    /// within the proven load, or if limits have moved calls there.
     fn fails_elsewhere(&self) -> bool {
-        let has_room = !self.scope.is_beyond_proof(self.to);
-        self.others.values().filter(|it| it.share > SAMPLE).any(|it| {
-            let is_unusual = it.is_forced() || (it.suspect.is_some() && (has_room || it.displaced() > SAMPLE));
+        let is_proven = !self.scope.is_beyond_proof(self.to);
+        let fails = |it: &Path| {
+            let is_unusual = it.is_forced() || (it.suspect.is_some() && (is_proven || it.displaced() > SAMPLE));
             it.latest(self.scope.now).errors()
                 > if is_unusual { self.scope.service.errors() + 2.0 * ERROR_GAP } else { 0.5 }
-        })
+        };
+        self.scope.drops() || self.others.values().any(|it| it.share > SAMPLE && fails(it))
     }
 
     /// Whether the test of another failing path has just begun.
@@ -219,6 +220,8 @@ impl Recovery<'_> {
         // Trying for more room costs nothing if the calls would fail anyway, unless the destination collapses again.
         let is_urgent = avoided.overloaded && self.fails_elsewhere();
         if is_urgent {
+            // More pods or less demand make earlier collapses irrelevant.
+            avoided.relapses *= u32::from(!scope.has_room(self.to, 0.0));
             avoided.due = avoided.due.min(now + 2 * REPORTED * (1 << avoided.relapses.min(8)));
         }
         let (mut avoided, Failback { hold_down, ramp, .. }) = (avoided.clone(), scope.context.policy.locality.failback);
@@ -233,6 +236,10 @@ impl Recovery<'_> {
         let mut learns = false;
         let is_released = match (avoided.step, found) {
             _ if path.is_unreachable() && (succeeds || !(is_rescued || is_refused)) => true,
+            // Dropped calls cannot do worse there.
+            _ if avoided.is_unreachable() && scope.drops() && (!is_refused || avoided.floor > 0.0) => true,
+            // After demand has fallen, the calls may be too few to pass a test.
+            _ if avoided.overloaded && scope.drops() && scope.has_room(self.to, self.rate) => true,
             // The calls that overloaded it have gone elsewhere.
             _ if avoided.overloaded && path.share == 0.0 && measured >= REPORTED => true,
             (_, Some(found @ (Finding::Faulty | Finding::Overloaded))) if avoided.cap() > 0.0 && !path.is_forced() => {

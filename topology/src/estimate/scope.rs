@@ -46,6 +46,11 @@ impl Scope<'_> {
         self.usable().find(|planned| planned.locality == *destination)
     }
 
+    /// Whether its clients drop calls.
+    pub(super) fn drops(&self) -> bool {
+        self.source.plan.dropped() > 0.0
+    }
+
     pub(super) fn is_in_region(&self, destination: &Locality) -> bool {
         destination.region == self.source.plan.client.region
     }
@@ -172,6 +177,12 @@ impl Scope<'_> {
     /// Whether `destination` has more load than any of the service's destinations has carried.
     pub(super) fn is_beyond_proof(&self, destination: &Locality) -> bool {
         self.proven() > 0.0 && self.load(destination).is_some_and(|(_, load)| load > self.proven())
+    }
+
+    /// Whether it would have clearly less than that, if each source that moves calls `added` so many a second.
+    pub(super) fn has_room(&self, destination: &Locality, added: f64) -> bool {
+        self.load(destination)
+            .is_some_and(|(weight, load)| load + added * self.movers / weight < RELIEF * self.proven())
     }
 
     /// The calls per second that this source may add to `destination` in one step, to spare them a symptom of this `severity`.

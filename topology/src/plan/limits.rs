@@ -34,7 +34,10 @@ pub(super) fn limits_of<'a>(
         Limit::Failing { share } if share < 1.0 && !weighted => {
             Some((destination, Limit::Failing { share: share.max(0.0) }))
         }
-        Limit::Degraded { .. } | Limit::Recovering { .. } | Limit::Failing { .. } => None,
+        Limit::Overloaded { share, failing } if share < 1.0 && !weighted => {
+            Some((destination, Limit::Overloaded { share: share.max(0.0), failing }))
+        }
+        _ => None,
     })
 }
 
@@ -87,7 +90,7 @@ impl<'a> Capped<'a> {
     /// The destinations that may take the displaced load.
     fn receivers(&self, world: &World<'_>) -> Vec<TierGroups> {
         let tiers = self.source.tiers();
-        let fails = (0..self.shares.len()).any(|it| matches!(self.source.limit(it), Some(Limit::Failing { .. })));
+        let fails = (0..self.shares.len()).any(|it| self.source.limit(it).is_some_and(Limit::is_failing));
         let within = tiers.partition_point(|tier| fails || tier.rank <= reach(self.from));
         let keeps_weights = |destination: usize| {
             let cluster = &world.destinations[destination].locality.cluster;

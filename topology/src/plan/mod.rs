@@ -10,6 +10,7 @@ mod bugs;
 mod capacity;
 mod compose;
 mod destinations;
+mod drops;
 mod flow;
 mod history;
 mod hold_down;
@@ -80,7 +81,7 @@ pub struct PlannedLocality {
     pub route: Route,
     /// Its weight within its priority. A priority's sum stays below 2³².
     pub weight: NonZeroU32,
-    /// Its fraction (0 to 1) of the client's traffic while nothing fails; 0 outside priority 0.
+    /// Its fraction (0 to 1) of the client's traffic while nothing fails; 0 outside priority 0. See also [`Plan::dropped`].
     pub share: f64,
     /// Its tier relative to the client.
     pub tier: Tier,

@@ -356,6 +356,7 @@ impl<'a> Pacer<'a> {
         let because = |place: &PlannedLocality, share: f64| self.because(place, share, histories.get(&place.locality));
         let weight = if self.displaces { exact_weight } else { weight };
         let plan = compose(self.previous.map(|previous| &previous.plan), self.target, shares.as_ref(), weight, because);
+        let plan = plan.drop_excess(|locality| self.spots.get(locality)?.limit);
         let limits =
             self.spots.iter().filter_map(|(locality, spot)| spot.limit.map(|limit| ((*locality).clone(), limit)));
         // A locality with no current, next or target share needs no timer for its recovery.
@@ -588,6 +589,7 @@ impl<'a> Pacer<'a> {
             || previous.policy != self.policy.locality
             || (previous.capacity != self.policy.capacity && !previous.restarted)
             || serving().next().is_none()
+            || previous.plan.dropped() > 0.0
             || serving().any(|spot| spot.lost_all() || (spot.cap() == 0.0 && spot.limit == Some(Limit::Unreachable)))
             || self.spots.values().any(|spot| spot.limit != spot.limit_before && used(spot))
     }

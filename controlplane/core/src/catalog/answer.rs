@@ -30,6 +30,8 @@ pub struct ServedService {
     pub port: u16,
     /// The plan that is served, with ramps applied.
     pub plan: SharedPlan,
+    /// The fraction of calls that clients drop. It is not derived from the shares, which a user's catalog need not fill in.
+    pub dropped: f64,
     /// The endpoints of each locality in the plan, sorted by address. An address appears in only one locality.
     pub endpoints: Arc<FlatMap<Locality, Endpoints>>,
     /// The policy in effect.

@@ -173,6 +173,7 @@ impl ServedService {
         model::ServedService {
             port,
             plan: plan.into(),
+            dropped: 0.0,
             endpoints: Arc::new(endpoints.into_iter().map(|(locality, list)| (locality, list.into())).collect()),
             policy: Arc::new(Arc::unwrap_or_clone(policy).into()),
             warming: [].into(),

@@ -49,7 +49,11 @@ impl Gossip {
 fn encode(findings: &Findings) -> Option<Vec<u8>> {
     let mut findings = (*findings != Findings::default()).then(|| findings.clone())?;
     for (_, limit) in findings.ports.iter_mut().flat_map(|port| &mut port.limits).flat_map(|(_, limits)| limits) {
-        if let Limit::Degraded { share } | Limit::Recovering { share } | Limit::Failing { share } = limit {
+        if let Limit::Degraded { share }
+        | Limit::Recovering { share }
+        | Limit::Failing { share }
+        | Limit::Overloaded { share, .. } = limit
+        {
             *share = (*share * SHARE_STEPS).round() / SHARE_STEPS;
         }
     }

@@ -55,7 +55,8 @@ impl PathShown {
         };
         let past = if self.status.state == PathState::Recovering { "; earlier" } else { "" };
         let pooled = if self.status.zone_wide { ", across the zone's services" } else { "" };
-        format!("{}{past}: {evidence}{pooled}", self.state())
+        let dropped = self.status.dropped.map(|it| format!(", so clients drop {} of their calls", percent(it)));
+        format!("{}{past}: {evidence}{pooled}{}", self.state(), dropped.unwrap_or_default())
     }
 }
 
@@ -101,7 +102,9 @@ mod tests {
         assert_eq!(described(&path), "degraded: 31% errors against 0.1% elsewhere, for 12 s; share 70% → 0.5%");
         path.status.zone_wide = true;
         assert_eq!(path.verdict(), "degraded: 31% errors against 0.1% elsewhere, across the zone's services");
-        path.status.zone_wide = false;
+        (path.status.zone_wide, path.status.dropped) = (false, Some(0.4));
+        assert_eq!(path.verdict(), "degraded: 31% errors against 0.1% elsewhere, so clients drop 40% of their calls");
+        path.status.dropped = None;
         (path.status.state, path.status.enforced, path.status.share) = (PathState::Suspect, false, 0.7);
         path.status.evidence = Evidence::Latency { seconds: 0.2, reference: 0.01 };
         assert_eq!(

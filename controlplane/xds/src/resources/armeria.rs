@@ -69,6 +69,7 @@ fn cluster(Cluster { name, cluster_discovery_type, eds_cluster_config, connect_t
 }
 
 fn endpoints(mut assignment: ClusterLoadAssignment) -> ClusterLoadAssignment {
+    assignment.policy.iter_mut().for_each(|policy| policy.drop_overloads.clear());
     for endpoint in assignment.endpoints.iter_mut().flat_map(|locality| &mut locality.lb_endpoints) {
         // Version 1.35 takes a draining endpoint for a healthy one.
         if endpoint.health_status() == HealthStatus::Draining {

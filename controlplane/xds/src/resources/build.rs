@@ -184,14 +184,18 @@ pub(super) fn is_unchanged(kind: Kind, before: &Served, now: &Served) -> bool {
         (Served::Present(before), Served::Present(now)) => {
             // Destructure every field, so that adding one forces a review of this function.
             let before = &**before;
-            let ServedService { port, plan, endpoints, policy, warming } = before;
+            let ServedService { port, plan, dropped, endpoints, policy, warming } = before;
             let same_service = *port == now.port && *policy == now.policy;
             match kind {
                 Kind::Sds | Kind::Lds => same_service,
                 Kind::Cds => same_service && before.is_sharded() == now.is_sharded(),
                 Kind::Rds => same_service && before.is_usable() == now.is_usable(),
                 Kind::Eds => {
-                    same_service && *plan == now.plan && *endpoints == now.endpoints && *warming == now.warming
+                    same_service
+                        && *plan == now.plan
+                        && *dropped == now.dropped
+                        && *endpoints == now.endpoints
+                        && *warming == now.warming
                 }
             }
         }

@@ -5,6 +5,9 @@ use std::collections::{BTreeMap, HashSet};
 use envoy_types::pb::envoy::config::core::v3::{HealthStatus, Locality};
 use envoy_types::pb::envoy::config::endpoint::v3::Endpoint as ProtoEndpoint;
 use envoy_types::pb::envoy::config::endpoint::v3::cluster_load_assignment::Policy;
+use envoy_types::pb::envoy::config::endpoint::v3::cluster_load_assignment::policy::DropOverload;
+use envoy_types::pb::envoy::r#type::v3::FractionalPercent;
+use envoy_types::pb::envoy::r#type::v3::fractional_percent::DenominatorType;
 use envoy_types::pb::google::protobuf::value::Kind;
 use envoy_types::pb::google::protobuf::{UInt32Value, Value};
 use portolan_core::catalog::model::ServedService;
@@ -31,6 +34,8 @@ const WARM_WEIGHT: f64 = 100.0;
 /// A client that ignores weights gets no locality with less than this fraction of the largest weight. It would send a
 /// failing path, which keeps a trickle of calls, as many as a healthy one.
 const NEGLIGIBLE: f64 = 0.1;
+/// Clients name it in the error of a dropped call, and in their load reports.
+const DROP_CATEGORY: &str = "portolan_overload";
 
 /// The served fields of Envoy's message. This and the next two types exist to hold [`OrderedMetadata`].
 #[derive(Clone, PartialEq, Message)]
@@ -113,20 +118,28 @@ pub(super) fn present(name: &str, service: &ServedService, to: Recipient<'_>) ->
         }));
         priority += u32::from(!localities.is_empty());
     }
-    assignment(name, endpoints)
+    assignment(name, endpoints, service.dropped)
 }
 
 /// An empty ClusterLoadAssignment, for a service that does not exist or has no endpoints.
 pub(super) fn absent(name: &str) -> ClusterLoadAssignment {
-    assignment(name, Vec::new())
+    assignment(name, Vec::new(), 0.0)
 }
 
-fn assignment(name: &str, endpoints: Vec<LocalityLbEndpoints>) -> ClusterLoadAssignment {
+fn assignment(name: &str, endpoints: Vec<LocalityLbEndpoints>, dropped: f64) -> ClusterLoadAssignment {
+    let drops = (dropped > 0.0).then(|| DropOverload {
+        category: DROP_CATEGORY.to_owned(),
+        drop_percentage: Some(FractionalPercent {
+            numerator: (dropped * 1e6).round() as u32,
+            denominator: DenominatorType::Million.into(),
+        }),
+    });
     ClusterLoadAssignment {
         cluster_name: name.to_owned(),
         endpoints,
         policy: Some(Policy {
             overprovisioning_factor: Some(UInt32Value { value: OVERPROVISIONING }),
+            drop_overloads: drops.into_iter().collect(),
             ..Policy::default()
         }),
     }

@@ -80,6 +80,25 @@ fn tonic_xds_gets_neither_standbys_nor_a_path_that_keeps_only_a_trickle() {
     assert_eq!(localities(&service, client("something new", "")).len(), 4);
 }
 
+#[test]
+fn drops_reach_every_client_but_armeria() {
+    let drops = |service: &ServedService, reduce: fn(Lookup) -> Lookup| {
+        let bytes = endpoints::present("a", service, client("envoy", "")).encode_to_vec();
+        let Lookup::Present(encoded) = reduce(Lookup::Present(Encoded::new(Kind::Eds, "a".into(), &bytes))) else {
+            panic!()
+        };
+        let drops = ClusterLoadAssignment::decode(&encoded.bytes()[..]).unwrap().policy.unwrap().drop_overloads;
+        assert!(matches!(accepted(&encoded), Decoded::ClusterLoadAssignment(it) if it.drops.len() == drops.len()));
+        Vec::from_iter(drops.into_iter().map(|it| it.drop_percentage.unwrap().numerator))
+    };
+    let mut service = in_one_zone(vec![ready("10.0.0.1:80")]);
+    service.plan.priorities[0][0].share = 0.75;
+    assert!(drops(&service, |it| it).is_empty(), "the shares of a user's catalog need not add up");
+    service.dropped = 0.25;
+    assert_eq!(drops(&service, |it| it), [250_000]);
+    assert!(drops(&service, armeria::reduce).is_empty());
+}
+
 /// The assignment of sharded pods with these hostnames, at the addresses `10.0.NETWORK.INDEX`.
 fn with_hostnames(network: u8, names: [&str; 4]) -> Vec<u8> {
     let pod = |host| Endpoint { shard: Some("eu".into()), ..ready(&format!("10.0.{network}.{host}:80")) };

@@ -16,7 +16,7 @@ use super::history::{Baseline, ESTABLISHED};
 use super::model::PathState::{Degraded, Suspect};
 use super::model::{ClientKind, PathStatus, Sample};
 use super::parameters::*;
-use super::path::PathMap;
+use super::path::{Path, PathMap};
 use super::recovery::{Avoided, Recovery};
 use super::scope::Scope;
 use super::shift::Shift;
@@ -47,6 +47,8 @@ pub(super) struct Paths {
     pub(super) region_fails: bool,
     /// Calls per second.
     rate: f64,
+    /// The fraction of them that its plan drops.
+    dropped: f64,
     silent: bool,
     /// When it was read back.
     resumed: Option<Duration>,
@@ -73,7 +75,11 @@ impl Paths {
         self.absorb(scope);
         let latest: f64 = self.paths.values().map(|path| path.latest(scope.now).issued).sum();
         let weight = if self.rate > 0.0 { elapsed.div_duration_f64(RATE_OVER).min(1.0) } else { 1.0 };
-        self.rate += (latest - self.rate) * weight;
+        // Dropped calls are in no report, so those of earlier shares would count twice.
+        self.dropped = scope.source.plan.dropped();
+        if self.dropped == 0.0 || self.paths.values().all(|path| path.has_reported(scope.now)) {
+            self.rate += (latest - (1.0 - self.dropped) * self.rate) * weight;
+        }
         if self.has_trouble() {
             self.add(scope.usable());
         } else {
@@ -162,13 +168,15 @@ impl Paths {
         inflow.planned += path.share * self.rate;
         inflow.calls += path.latest(now);
         inflow.troubled |= path.is_troubled() || self.shift.as_ref().is_some_and(|shift| shift.involves(destination));
+        inflow.is_held |= path.share_without_limits == 0.0 && path.avoided.as_ref().is_some_and(|it| it.overloaded);
         inflow.is_displaced |= path.displaced() > 0.0;
     }
 
     /// Takes over the served shares, and drops the limits that readiness or a change of mode makes obsolete.
     fn follow_plan(&mut self, scope: &Scope<'_>) {
         let (Modes { unreachable, degraded, outages_only, .. }, has_limits) = (scope.context.modes, self.has_limits());
-        let is_enforced = degraded == Mode::Enforce && (!outages_only || self.has_outage(scope.now));
+        let is_overrun = || scope.capacities.values().any(|it| it.measured.is_overrun);
+        let is_enforced = degraded == Mode::Enforce && (!outages_only || self.has_outage(scope.now) || is_overrun());
         let limits = FlatMap::from_iter(self.limits(scope.context.modes).map(|(to, it)| (to.clone(), it.share())));
         self.add(scope.used());
         self.paths.retain(|to, path| {
@@ -249,11 +257,21 @@ impl Paths {
                 Some(avoided) if !is_enforced(avoided, modes) => return None,
                 Some(_) if share == 0.0 => Limit::Unreachable,
                 Some(_) => Limit::Recovering { share },
+                None if self.may_drop(path) => Limit::Overloaded { share, failing: self.region_fails },
                 None if self.region_fails => Limit::Failing { share },
                 None => Limit::Degraded { share },
             };
             Some((to, limit))
         })
+    }
+
+    /// Whether the calls above the limit of `path` overload it, and would otherwise have gone to an unreachable one.
+    /// A path that fails only some calls would be better than none.
+    fn may_drop(&self, path: &Path) -> bool {
+        let avoided = || self.paths.values().filter_map(|path| path.avoided.as_ref());
+        path.avoided.as_ref().is_some_and(|it| it.overloaded && it.cap() >= path.share_without_limits)
+            && avoided().all(|it| it.overloaded || it.evidence.is_outage())
+            && avoided().any(|it| it.is_unreachable() && it.share_before > 0.0)
     }
 
     /// The path `to` a destination, unless it is healthy.
@@ -280,6 +298,7 @@ impl Paths {
             share: path.share,
             enforced,
             zone_wide: path.covered.is_some(),
+            dropped: Some(self.dropped).filter(|it| *it > 0.0 && self.may_drop(path)),
         })
     }
 }

@@ -114,9 +114,12 @@ impl Paths {
             let ejects = scope.context.policy.outlier_detection.is_some() || path.callers.all_eject();
             // Gateways hide how many endpoints fail.
             let direct = scope.planned(to).filter(|planned| planned.route == Route::Direct && ejects);
+            // The calls of the failover are taken back first.
+            let is_overrun = scope.capacities.get(*to).is_some_and(|it| it.measured.is_overrun);
             let is_enforced = !scope.context.modes.outages_only
                 || (suspect.symptom.seconds >= PERSISTENT && suspect.symptom.calls.fails_altogether())
                 || path.is_down(now)
+                || (is_overrun && suspect.fails() && now >= suspect.since + 2 * LASTING)
                 || (self.has_outage(now) && path.displaced() > SAMPLE);
             // The streams that a drain leaves behind look ever slower, and leaving them would cut its ramp short.
             let is_draining =
@@ -213,8 +216,10 @@ impl Paths {
             let queues = || scope.falls_behind(to, path) || (fled && scope.are_queued(to, calls));
             // A stall looks the same, but needs no new calls, and soon ends.
             let is_load = now < path.gained + LASTING || path.suspect.is_some_and(|it| now >= it.since + LASTING);
-            if is_free && is_load && displaced > SAMPLE && path.cap().is_none() && scope.is_beyond_proof(to) && queues()
-            {
+            // A path that was left has no effective limit once nothing else can take its calls.
+            let is_left = path.avoided.as_ref().is_some_and(|it| !it.overloaded && !it.is_unreachable());
+            let is_limited = path.cap().is_some() && !(is_left && path.is_forced());
+            if is_free && is_load && displaced > SAMPLE && !is_limited && scope.is_beyond_proof(to) && queues() {
                 let usual = Counts::at(Signal::Latency, scope.latency(), 1.0);
                 let evidence = calls.against(usual, Signal::Latency).evidence();
                 let mut avoided = Avoided::new(evidence, now, path.share, scope.generation(to));

@@ -18,7 +18,8 @@ impl Paths {
         let outage = self.paths.values().any(|path| unreachable(path) && path.reach.failing_for(now).is_some());
         let has_lost = self.paths.values().any(|path| unreachable(path));
         let is_troubled = |path: &Path| path.suspect.is_some() || path.reach.failing_for(now).is_some();
-        let urgent = self.paths.values().filter(|it| is_troubled(it)).map(|it| it.share).sum::<f64>() > LARGEST_TRIAL;
+        let urgent = self.paths.values().filter(|it| is_troubled(it)).map(|it| it.share).sum::<f64>() > LARGEST_TRIAL
+            || scope.drops();
         let mut found = false;
         for (to, path) in self.paths.iter_mut() {
             let probe = scope.context.destinations.get(to).and_then(|destination| destination.probe);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::pacing::{BEHIND_GATEWAYS, Run, west_behind_gateways};
 use super::world::{EUROPE, EUROPE_B, NEXT, WEST, WEST_B, World, ZONE, cluster, failover, find, ladder, locality};
-use crate::feedback::Limit::{Degraded, Failing, Recovering, Unreachable};
+use crate::feedback::Limit::{Degraded, Failing, Overloaded, Recovering, Unreachable};
 use crate::plan::Reason;
 use crate::policy::WeightedCluster;
 use crate::view::Liveness;
@@ -275,4 +275,32 @@ fn only_a_region_that_fails_altogether_is_left_without_a_failover_target() {
     world.limit(ZONE, failing).limit(NEXT, failing).check(&[(ZONE, 0.0), (NEXT, 0.0), (WEST, 0.5)]);
     let json = serde_json::to_value(failing).unwrap();
     assert_eq!((&json["state"], serde_json::from_value(json.clone()).ok()), (&"degraded".into(), Some(failing)));
+}
+
+#[test]
+fn calls_are_dropped_only_if_an_overloaded_path_is_all_that_they_may_take() {
+    let mut run = Run::new(World::new());
+    let overloaded = Overloaded { share: 0.3, failing: false };
+    let check = |run: &mut Run, dropped: f64, shares: &[(&str, f64)]| {
+        // The second step starts from the plan of the first.
+        for _ in 0..2 {
+            run.wait(1.0);
+            run.check(shares);
+            assert!((run.plan().dropped() - dropped).abs() < 1e-3, "{:#?}", run.plan());
+        }
+    };
+    run.world.limit(ZONE, Unreachable).limit(NEXT, overloaded);
+    check(&mut run, 0.0, &[(NEXT, 0.3)]);
+    run.world.topology.failover.clear();
+    check(&mut run, 0.7, &[(NEXT, 0.3), (WEST, 0.0)]);
+    run.restart();
+    run.world.configured(100.0).demand(ZONE, 500.0).limit(ZONE, Recovering { share: 0.05 });
+    check(&mut run, 0.65, &[(ZONE, 0.05), (NEXT, 0.3)]);
+    run.world.limit(ZONE, Unreachable).limit(NEXT, Overloaded { share: 0.3, failing: true });
+    check(&mut run, 0.0, &[(NEXT, 0.3), (WEST, 0.35)]);
+    run.world.cap(NEXT, 0.3);
+    check(&mut run, 0.0, &[(NEXT, 1.0)]);
+
+    let json = serde_json::to_value(overloaded).unwrap();
+    assert_eq!((&json["state"], serde_json::from_value(json.clone()).ok()), (&"degraded".into(), Some(overloaded)));
 }

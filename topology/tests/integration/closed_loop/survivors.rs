@@ -1,36 +1,38 @@
-//! One of a service's two zones fails every call. A limit on the other then sends calls back to it.
+//! One of a service's two zones fails every call. A limit on the other then sends calls back to it, or has them dropped.
 
 use super::each_seed;
-use super::faults::failing;
+use super::faults::{DROPPED, failing};
 use super::run::Run;
-use super::world::World;
+use super::world::{Fault, World};
 use crate::expect;
 
 /// Five seconds after the first zone began to fail. Each zone has three pods, and makes 150 calls a second.
-fn after_the_failure(capacity: f64, latency: f64, seed: u64) -> Run {
+fn after(fault: Fault, capacity: f64, latency: f64, seed: u64) -> Run {
     let mut world = World::new(&[&[3, 3]], &[], seed).with_capacity(capacity);
     (world.latency, world.queue, world.lagging) = (latency, 2.0 * world.deadline, true);
     let mut run = Run::new(world.with_callers(0, 1, 150.0).with_callers(1, 1, 150.0)).for_outages();
-    run.run(40.0).world.zones[0].fault = failing(1.0);
+    run.run(40.0).world.zones[0].fault = fault;
     run.run(5.0);
     run
 }
 
 #[test]
 fn a_zone_that_is_only_slow_soon_gets_its_calls_back() {
-    each_seed(|seed| {
-        let mut run = after_the_failure(f64::INFINITY, 0.01, seed);
-        run.world.zones[1].fault.delay = 0.4;
-        expect!(run, run.run(300.0).success(70.0..80.0), >= 0.95);
-        expect!(run, run.success(105.0..345.0), >= 0.97);
-        Ok(())
-    });
+    for fault in [failing(1.0), DROPPED] {
+        each_seed(|seed| {
+            let mut run = after(fault, f64::INFINITY, 0.01, seed);
+            run.world.zones[1].fault.delay = 0.4;
+            expect!(run, run.run(300.0).success(70.0..80.0), >= 0.95);
+            expect!(run, run.success(105.0..345.0), >= 0.97);
+            Ok(())
+        });
+    }
 }
 
 #[test]
 fn slow_calls_of_the_zones_own_callers_send_no_others_back() {
     each_seed(|seed| {
-        let mut run = after_the_failure(f64::INFINITY, 0.01, seed);
+        let mut run = after(failing(1.0), f64::INFINITY, 0.01, seed);
         (run.world.callers[1].methods[0].delay, run.world.callers[1].errors) = (0.4, 0.2);
         let least = run.run(60.0).during(45.0..105.0).iter().map(|it| it.shares[1]).fold(1.0, f64::min);
         expect!(run, least, >= 0.9);
@@ -44,9 +46,66 @@ fn slow_calls_of_the_zones_own_callers_send_no_others_back() {
 fn a_zone_that_collapses_under_all_calls_still_serves_as_many_as_it_did() {
     for (capacity, latency) in [(62.5, 0.01), (56.0, 0.01), (62.5, 0.1)] {
         each_seed(|seed| {
-            let mut run = after_the_failure(capacity, latency, seed);
+            let mut run = after(failing(1.0), capacity, latency, seed);
             expect!(run, run.run(180.0).success(40.0..225.0), >= 0.5);
             Ok(())
         });
     }
+}
+
+#[test]
+fn calls_of_an_unreachable_zone_are_dropped_rather_than_collapse_the_other() {
+    for (capacity, latency) in [(62.5, 0.01), (56.0, 0.01), (62.5, 0.1)] {
+        each_seed(|seed| {
+            let mut run = after(DROPPED, capacity, latency, seed);
+            expect!(run, run.run(180.0).success(40.0..225.0), >= 0.5);
+            expect!(run, run.fraction(40.0..225.0, |calls| calls.by_zone[0]), <= 0.03);
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn calls_are_still_dropped_after_a_restart() {
+    each_seed(|seed| {
+        let mut run = after(DROPPED, 62.5, 0.01, seed);
+        run.run(45.0).restart();
+        expect!(run, run.run(30.0).success(90.0..120.0), >= 0.4);
+        Ok(())
+    });
+}
+
+/// No hold-down, ramp or backoff is waited for.
+#[test]
+fn no_call_is_dropped_once_there_is_room_for_it() {
+    let cures: [fn(&mut World); 4] = [
+        |world| world.zones[0].fault = Fault::default(),
+        |world| (world.zones[1].pods, world.zones[1].ready) = (6, 6),
+        |world| world.callers.iter_mut().for_each(|caller| caller.rate /= 2.0),
+        |world| world.callers.iter_mut().for_each(|caller| caller.rate = 1.0),
+    ];
+    for cure in cures {
+        each_seed(|seed| {
+            let mut run = after(DROPPED, 62.5, 0.01, seed);
+            expect!(run, run.run(75.0).success(60.0..120.0), >= 0.4);
+            cure(&mut run.world);
+            expect!(run, run.run(60.0).success(140.0..180.0), >= 0.99);
+            Ok(())
+        });
+    }
+}
+
+/// The zone's own callers time out in a short queue, and their retries keep it full after the other calls have left.
+#[test]
+fn a_zone_that_a_failover_has_overloaded_is_relieved_of_its_own_calls() {
+    each_seed(|seed| {
+        let mut world = World::new(&[&[5, 6]], &[], seed).with_capacity(48.0);
+        (world.latency, world.queue, world.lagging) = (0.006, 0.4, true);
+        let mut run = Run::new(world.with_callers(0, 3, 60.0).with_callers(1, 1, 120.0)).for_outages();
+        (run.world.callers[0].deadline, run.world.callers[0].retries, run.world.callers[1].retries) = (0.04, 2, 2);
+        run.run(40.0).world.zones[1].fault = failing(1.0);
+        run.run(20.0).world.zones[1].fault = Fault::default();
+        expect!(run, run.run(120.0).success(120.0..180.0), >= 0.9);
+        Ok(())
+    });
 }

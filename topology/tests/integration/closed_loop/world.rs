@@ -385,6 +385,10 @@ impl World {
                     report(from, to, sample);
                 }
             }
+            let dropped = 1.0 - shares.iter().sum::<f64>();
+            if dropped > 1e-3 {
+                own.started += self.random.poisson(self.callers[index].attempts() * dropped * DT);
+            }
             calls[from].add(&own);
             (self.callers[index].calls, self.callers[index].failing) = (own, (1.0 - succeeding).max(0.0));
         }
@@ -404,7 +408,7 @@ impl World {
         let (sum, standby) = (ready.iter().sum::<f64>(), (0..shares.len()).find(|to| !connecting(*to)));
         caller.waited += 1;
         match sum > 0.0 {
-            true => ready.iter().map(|share| share / sum).collect(),
+            true => ready.iter().map(|share| share / sum * shares.iter().sum::<f64>()).collect(),
             false if caller.waited > FAILOVER_AFTER => {
                 (0..shares.len()).map(|to| f64::from(Some(to) == standby)).collect()
             }

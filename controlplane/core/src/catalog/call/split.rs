@@ -27,6 +27,7 @@ pub(super) fn serve(stable: &ServedService, own: &ServedService) -> ServedServic
         port: own.port,
         endpoints: Arc::new(endpoints.collect()),
         plan: plan.into(),
+        dropped: own.dropped,
         policy: own.policy.clone(),
         warming,
     }

@@ -85,8 +85,8 @@ impl Core {
         let listed = standby_set::trim(&paced.plan, |it| {
             standby_set.contains(&it.region) && assembled.endpoints.contains_key(it)
         });
-        let served =
-            serve(self.inputs(), key, listed, assembled, policy, before.map(|planned| planned.served.as_ref()));
+        let served_before = before.map(|planned| planned.served.as_ref());
+        let served = serve(self.inputs(), key, listed, paced.plan.dropped(), assembled, policy, served_before);
         // The timeout starts when the first plan needs the lists. If each query restarted it, a client could be sent an
         // xDS cluster and then get no answer when it subscribes to that cluster.
         let since = self.plans.wanted_since(&key.service_port()).unwrap_or(now);
@@ -133,13 +133,14 @@ fn serve(
     inputs: &Inputs,
     key: &PlanKey,
     mut plan: Plan,
+    dropped: f64,
     assembled: &Assembled,
     policy: &Effective,
     before: Option<&ServedService>,
 ) -> ServedService {
     // The share of an omitted locality is redistributed to the others immediately.
     if let Some(first) = plan.priorities.first_mut() {
-        let sum: f64 = first.iter().map(|planned| planned.share).sum();
+        let sum = first.iter().map(|planned| planned.share).sum::<f64>() / (1.0 - dropped);
         if sum > 0.0 && (sum - 1.0).abs() > 1e-9 {
             first.iter_mut().for_each(|planned| planned.share /= sum);
         }
@@ -154,5 +155,5 @@ fn serve(
         Some(before) if *before.policy == *policy => before.policy.clone(),
         _ => Arc::new(policy.clone()),
     };
-    ServedService { port: key.port, plan: plan.into(), endpoints, policy, warming: assembled.warming.clone() }
+    ServedService { port: key.port, plan: plan.into(), dropped, endpoints, policy, warming: assembled.warming.clone() }
 }
