@@ -62,6 +62,11 @@ impl Peers {
             avoided: 0.0,
         }
     }
+
+    /// The same, but only repeated failures count as slowness, and never as more than 8.
+    pub(super) fn tolerant(self) -> Self {
+        Self { good: self.good.map(|good| good.max(MOST / (8.0 * TOLERANCE))), ..self }
+    }
 }
 
 const BEGUN: u64 = 1 << 15;

@@ -36,6 +36,8 @@ pub(super) struct Past {
     pub(super) presence: Presence,
     /// Whether the entire locality was ejected and has not yet regained its full share.
     pub(super) ejected: bool,
+    /// When all its endpoints last failed calls in their queues.
+    pub(super) overloaded: Option<Instant>,
     /// Median endpoint latency at full share, in seconds: a moving average over about ten evaluations.
     usual: Option<f32>,
     /// Median endpoint latency since recovery, in seconds: a moving average over about four evaluations.
@@ -62,10 +64,11 @@ impl Past {
     ///
     /// A control plane that took the whole share away and returns it in steps has had its own hold-down, so the client follows
     /// it. After a jump, as from a restarted control plane that missed the outage, the rest follows the client's ramp.
-    pub(super) fn assign(&mut self, part: f64) {
+    /// If the last assignment `has_dropped` calls, the other localities have no room for that rest.
+    pub(super) fn assign(&mut self, part: f64, has_dropped: bool) {
         let reached = if matches!(self.presence, Presence::Returning { .. }) { self.paced_part } else { 0.0 };
         let is_step = part <= reached + LARGEST_STEP && (self.part > 0.0 || part < self.usual_part);
-        let follows = is_step && self.part <= self.paced_part;
+        let follows = has_dropped || (is_step && self.part <= self.paced_part);
         self.paced_part = if follows { part } else { self.paced_part.min(part) };
         self.part = part;
     }

@@ -307,6 +307,8 @@ mod tests;
 #[cfg(test)]
 mod tests_of_health;
 #[cfg(test)]
+mod tests_of_overload;
+#[cfg(test)]
 mod tests_of_shares;
 #[cfg(test)]
 mod vector_tests;

@@ -118,6 +118,10 @@ impl<T> Entry<T> {
     }
 }
 
+fn drops_calls(assignment: &Assignment) -> bool {
+    assignment.drops.iter().any(|drops| !drops.is_empty())
+}
+
 impl<T: Default> State<T> {
     pub(super) fn new(chosen: Chosen, open_requests: Arc<OpenRequests>, cells: Arc<Cells>, load: LoadRecorder) -> Self {
         Self {
@@ -166,6 +170,7 @@ impl<T: Default> State<T> {
         // If no endpoint is serving yet, all are equally cold, so new ones skip warm-up.
         let serves = before.values().any(|entry| entry.availability().usable);
         let health = if serves { health::HealthStatus::NEW } else { health::HealthStatus::WHOLE };
+        let has_dropped = self.assignment.as_deref().is_some_and(drops_calls);
         let past: HashMap<_, _> =
             self.localities.drain(..).map(|locality| ((locality.cluster, locality.name), locality.past)).collect();
         for (priority, localities) in (0u32..).zip(&assignment.priorities) {
@@ -175,7 +180,7 @@ impl<T: Default> State<T> {
                 let cluster = Arc::clone(assignment.cluster_of(priority));
                 let key = (cluster, name.clone());
                 let mut past = past.get(&key).copied().unwrap_or_default();
-                past.assign(if priority == 0 { f64::from(group.weight) / weights } else { 0.0 });
+                past.assign(if priority == 0 { f64::from(group.weight) / weights } else { 0.0 }, has_dropped);
                 let mut locality =
                     LocalityState::new(key.0, key.1, priority, (group.weight, group.endpoints.len()), past);
                 let reported = assignment.reported(priority);
@@ -348,14 +353,18 @@ impl<T> State<T> {
                 }
             }
         }
-        // With success-rate comparison off, the thresholds are absolute: do not compare localities either.
-        if self.outliers.success_rate.enforced_percent == 0 {
+        if !self.compares() {
             self.outage = health::Outage::default();
         } else if self.outage.observe(calls, passed, self.localities.iter().any(|locality| locality.past.ejected)) {
             self.take_back();
             changed = true;
         }
         changed
+    }
+
+    /// Whether failures are judged against those elsewhere. With success-rate comparison off, the thresholds are absolute.
+    fn compares(&self) -> bool {
+        self.outliers.success_rate.enforced_percent > 0
     }
 
     /// Restores the full share of ejected localities immediately, because calls do no better elsewhere.
@@ -400,19 +409,29 @@ impl<T> State<T> {
         let newcomers =
             self.localities[at].past.newcomers.after(new.map(|(_, member)| member.interval.latency), peers.typical);
         let out = health::evaluate(&members, others, &self.outliers, chance);
+        let is_shared = self.compares() && health::is_shared(&members, &out, others);
+        let is_queued = is_shared && health::are_queued(&members, entries().map(|it| it.endpoint.in_flight()).sum());
+        let past = &mut self.localities[at].past;
+        past.overloaded = is_queued.then_some(now).or(past.overloaded);
+        // Some queues drain later than others. The first endpoint to succeed must not get all calls.
+        let is_draining = past.overloaded.is_some_and(|at| now < at + self.outliers.base_ejection_time);
+        let peers = if is_draining { peers.tolerant() } else { peers };
+        let is_whole = members.iter().zip(&out).all(|(member, out)| member.ejected || *out);
+        let may_eject = is_whole || !(is_shared || is_draining);
         let (mut changed, mut calls) = (false, health::Counts::default());
         for ((address, member), out) in connected.iter().zip(members).zip(out) {
             let Some(entry) = self.entries.get_mut(address) else { continue };
             calls += health::Counts { succeeded: member.interval.succeeded, failed: member.interval.failed };
             entry.endpoint.settle(&member.interval, &peers);
             let before = entry.availability();
-            entry.health = if out {
+            entry.health = if out && may_eject {
                 // Reset consecutive failures, or the endpoint would be ejected again before its probe finishes.
                 entry.endpoint.vitals.forget();
                 entry.health.eject(now, &self.outliers)
             } else {
                 let peers = health::Around { typical: peers.typical, newcomers };
-                entry.health.after(&member.interval, peers, now, passed, (&self.outliers, &self.warmup))
+                let health = if is_shared { entry.health.restored() } else { entry.health };
+                health.after(&member.interval, peers, now, passed, (&self.outliers, &self.warmup))
             };
             if member.ejected && !entry.health.is_ejected() {
                 // Reset the statistics. With the failures that got it ejected, the endpoint would never be picked.
@@ -484,7 +503,7 @@ impl<T> State<T> {
         let overloaded = PickError::Overloaded { cluster: Arc::clone(&assignment.cluster), limit };
         let mut snapshot = self.empty(self.why_nothing(&assignment.cluster), overloaded, limit);
         snapshot.routes = routes(takers);
-        snapshot.dropping = assignment.drops.iter().any(|drops| !drops.is_empty()).then_some(assignment);
+        snapshot.dropping = drops_calls(&assignment).then_some(assignment);
         self.published = shares;
         Some(snapshot)
     }

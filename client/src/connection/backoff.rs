@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-use crate::balancer::{Balancer, Rng};
+use crate::balancer::{Balancer, Endpoint, Rng};
 
 const FIRST: Duration = Duration::from_millis(100);
 const FACTOR: f64 = 1.6;
@@ -23,19 +23,23 @@ pub(crate) struct Backoff {
     next: Duration,
     /// The total backoff since the last connection.
     waited: Duration,
+    /// Whether the endpoint was in a standby priority at the last look.
+    was_standby: bool,
 }
 
 impl Backoff {
     pub(crate) fn new() -> Self {
-        Self { next: FIRST, waited: Duration::ZERO }
+        Self { next: FIRST, waited: Duration::ZERO, was_standby: false }
     }
 
-    /// Waits before the next attempt. A long wait ends early if the balancer cannot pick, since callers are waiting.
-    pub(crate) async fn wait<T>(&mut self, balancer: &Balancer<T>) {
+    /// Waits before the next attempt. A long wait ends early if the balancer cannot pick, since callers are waiting,
+    /// or if the control plane has given calls back to `endpoint`.
+    pub(crate) async fn wait<T>(&mut self, balancer: &Balancer<T>, endpoint: &Endpoint<T>) {
         let due = Instant::now() + self.next(balancer.rng());
         while Instant::now() < due {
             sleep_until(due.min(Instant::now() + MOST)).await;
-            if balancer.problem().is_some() {
+            let was_standby = std::mem::replace(&mut self.was_standby, endpoint.place().priority > 0);
+            if balancer.problem().is_some() || (was_standby && !self.was_standby) {
                 return;
             }
         }
@@ -103,9 +107,9 @@ mod tests {
         balancer.assign(Arc::new(Assignment::of("c", [address])), Instant::now());
         let other = balancer.wanted().remove(0);
         balancer.report(&other, Status::Ready, Instant::now());
-        let mut backoff = Backoff { next: MOST_WHEN_LONG, waited: LONG };
+        let mut backoff = Backoff { next: MOST_WHEN_LONG, waited: LONG, ..Backoff::new() };
         let start = Instant::now();
-        backoff.wait(&balancer).await;
+        backoff.wait(&balancer, &other).await;
         assert!(start.elapsed() >= MOST_WHEN_LONG.mul_f64(1.0 - JITTER), "another one serves");
 
         let start = Instant::now();
@@ -113,7 +117,30 @@ mod tests {
             sleep(MOST * 2).await;
             balancer.report(&other, Status::Connecting, Instant::now());
         };
-        tokio::join!(backoff.wait(&balancer), dies);
+        tokio::join!(backoff.wait(&balancer, &other), dies);
         assert!(start.elapsed() < MOST * 4, "{:?}", start.elapsed());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_long_wait_is_over_when_a_standby_is_to_get_calls() {
+        let balancer: Balancer = Balancer::new(LeastRequest, 1);
+        let assign = |ports: [u16; 2]| {
+            let tier = |port| Assignment::of("c", [SocketAddr::from(([127, 0, 0, 1], port))]).priorities.remove(0);
+            let assignment = Assignment { priorities: ports.map(tier).into(), ..Assignment::default() };
+            balancer.assign(Arc::new(assignment), Instant::now());
+        };
+        assign([1, 2]);
+        let [serving, standby] = balancer.wanted().try_into().unwrap();
+        balancer.report(&serving, Status::Ready, Instant::now());
+        let mut backoff = Backoff { next: MOST_WHEN_LONG, waited: LONG, ..Backoff::new() };
+        let start = Instant::now();
+        let returns = async {
+            sleep(MOST * 2).await;
+            assign([2, 1]);
+        };
+        tokio::join!(backoff.wait(&balancer, &standby), returns);
+        assert!(start.elapsed() < MOST * 4, "{:?}", start.elapsed());
+        backoff.wait(&balancer, &standby).await;
+        assert!(start.elapsed() >= MOST_WHEN_LONG.mul_f64(1.0 - JITTER), "only once");
     }
 }

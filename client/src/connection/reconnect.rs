@@ -72,7 +72,7 @@ pub(crate) async fn keep(
         };
         report(Status::Down(failed.into()));
         tokio::select! {
-            () = backoff.wait(&balancer) => {}
+            () = backoff.wait(&balancer, &endpoint) => {}
             _ = &mut stop => break,
         }
     }

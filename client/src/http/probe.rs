@@ -76,7 +76,7 @@ async fn keep(endpoint: Arc<Endpoint<Probe>>, balancer: Arc<Balancer<Probe>>, di
             Err(_) => format!("{address}: connection timed out after {limit:?}"),
         };
         report(Status::Down(why.into()));
-        backoff.wait(&balancer).await;
+        backoff.wait(&balancer, &endpoint).await;
     }
 }
 

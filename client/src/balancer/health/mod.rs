@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 pub(super) use self::newcomers::Newcomers;
 pub(super) use self::outage::Outage;
-pub(super) use self::outlier::{Member, evaluate};
+pub(super) use self::outlier::{Member, are_queued, evaluate, is_shared};
 pub(super) use self::trouble::Trouble;
 pub(super) use self::vitals::{Counts, Interval, Vitals};
 
@@ -90,6 +90,11 @@ impl HealthStatus {
 
     pub(super) fn is_ejected(self) -> bool {
         matches!(self.now, State::Ejected(_))
+    }
+
+    /// Ends an ejection, and the probing and warm-up after one.
+    pub(super) fn restored(self) -> Self {
+        if self.ejections > 0 { Self::WHOLE } else { self }
     }
 
     /// Whether the endpoint is being probed and has only failed. [`evaluate`] decides whether to eject it.

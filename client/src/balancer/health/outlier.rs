@@ -13,6 +13,8 @@ const PEERS: usize = 5;
 const ENOUGH: u32 = 20;
 /// A mean latency above this multiple of the peers' median makes an endpoint an outlier.
 const TIMES_SLOWER: f32 = 10.0;
+/// So many failures of the endpoints that are not ejected, at this ratio, are a fault that all share.
+const SHARED: (u32, f64) = (5, 0.3);
 
 /// An endpoint of the locality under evaluation.
 #[derive(Debug, Clone, Copy)]
@@ -59,6 +61,22 @@ pub(in crate::balancer) fn evaluate(
         }
     }
     out
+}
+
+/// Whether the endpoints that remain beside those now `out` fail too, as in an overload or when their database is down.
+/// Ejections then only take away capacity. A locality without any success is left to be ejected whole, if `others` serve.
+pub(in crate::balancer) fn is_shared(members: &[Member], out: &[bool], others: bool) -> bool {
+    let remaining = || members.iter().zip(out).filter(|(it, out)| !it.ejected && !**out).map(|(it, _)| it.interval);
+    let mut calls = Counts::default();
+    remaining().for_each(|Interval { succeeded, failed, .. }| calls += Counts { succeeded, failed });
+    // A quiet client needs several intervals for that many.
+    let have_failed = calls.failed >= SHARED.0 || remaining().all(|it| it.consecutive >= SHARED.0);
+    have_failed && calls.failure_ratio() >= SHARED.1 && !(others && calls.succeeded == 0)
+}
+
+/// Whether calls take about half an interval or longer, since so many are `open`.
+pub(in crate::balancer) fn are_queued(members: &[Member], open: u32) -> bool {
+    open >= members.iter().map(|it| it.interval.succeeded + it.interval.failed).sum::<u32>() / 2
 }
 
 /// Baseline statistics of the endpoints with enough requests. A statistic is absent if too few endpoints qualify.
