@@ -28,7 +28,7 @@ const CAUTIOUS_STEP: f64 = 0.06;
 const TEST_BUDGET: f64 = 0.004;
 /// The most calls of one test that the budget pays for. Paying for more would delay the return of a healed path.
 const COSTLIEST_TEST: f64 = 20.0;
-/// How long a queue gets to show whether it grows or drains at a new share. If it does neither, its destination is only slow.
+/// How long a queue gets to drain before a test. If it does not, its destination may only be slow.
 const DRAINING: Duration = Duration::from_millis(7500);
 /// The number of steps over which the policy's failback ramp is spread.
 const STEPS: u32 = 5;
@@ -56,6 +56,9 @@ pub(super) struct Avoided {
     /// How many steps have failed since that overload made most calls fail.
     #[serde(default)]
     relapses: u32,
+    /// The calls of all sources to its destination when the last test began.
+    #[serde(default)]
+    before: Counts,
     /// The share at which it is being tested. A restart ends the test.
     pub(super) step: Option<f64>,
 }
@@ -63,8 +66,21 @@ pub(super) struct Avoided {
 impl Avoided {
     /// A path that gets nothing. It has been unhealthy `since` a time when it had `share_before`.
     pub(super) fn new(evidence: Evidence, since: Duration, share_before: f64, generation: Generation) -> Self {
-        let (bad, least, floor, due, overloaded) = (Counts::default(), 0.0, 0.0, since, false);
-        Self { evidence, bad, since, share_before, least, floor, due, generation, overloaded, relapses: 0, step: None }
+        let ((bad, before), (least, floor), (overloaded, relapses, step)) = Default::default();
+        Self {
+            evidence,
+            bad,
+            since,
+            share_before,
+            least,
+            floor,
+            due: since,
+            generation,
+            overloaded,
+            relapses,
+            before,
+            step,
+        }
     }
 
     /// Keeps it at a `share` that should not overload its destination.
@@ -181,9 +197,21 @@ impl Recovery<'_> {
         (Signal::Errors, usual, usual + gap.min(WORST_GAP) * (1.0 - usual))
     }
 
+    /// Whether a queue has formed since the last test began, and stays. One that is full no longer grows, and Envoy does not
+    /// report the calls that fail in it.
+    fn has_new_queue(&self, path: &Path, avoided: &Avoided) -> bool {
+        let (now, queue) = (self.scope.now, self.scope.queue(self.to, path));
+        let could_drain = avoided.floor > FIRST_SHARE.0 && now >= path.settled + LASTING;
+        queue.is_some_and(|it| {
+            it.latest.against(avoided.before, Signal::Latency).is_worse(HINT)
+                && (avoided.step.is_some() || (could_drain && !it.drains(now)))
+        })
+    }
+
     fn examine(&self, path: &Path, avoided: &Avoided) -> Option<Finding> {
         let is_unproven = avoided.floor > 0.0 && self.scope.is_unproven(self.to);
-        if (avoided.overloaded || is_unproven) && self.scope.falls_behind(self.to, path) {
+        let falls_behind = (avoided.overloaded || is_unproven) && self.scope.falls_behind(self.to, path);
+        if falls_behind || (avoided.overloaded && self.has_new_queue(path, avoided)) {
             return Some(Finding::Overloaded);
         }
         let ((signal, good, bad), recent) = (self.hypotheses(path, avoided), self.scope.now.saturating_sub(WINDOW));
@@ -258,18 +286,16 @@ impl Recovery<'_> {
             (None, _) if self.is_due(&avoided, is_refused) && !is_draining => {
                 (avoided.step, avoided.due) = (Some(self.next_share(path, &avoided, 0.0)), now);
                 avoided.generation = scope.generation(self.to);
+                avoided.before = scope.capacities.get(self.to).map(|it| it.measured.queue.latest).unwrap_or_default();
                 path.reach.forget_calls();
-                path.callers.hold_open_calls();
                 false
             }
             (Some(_), Some(Finding::Healthy)) if avoided.is_unconfirmed() => true,
             // A shift restarts the run again and again, so that does not show how long the step has lasted.
             (Some(_), _) if now < avoided.due + if is_urgent { 2 * REPORTED } else { ramp / STEPS } => return false,
-            (Some(_), Some(Finding::Healthy)) if is_draining && path.strikes > 0 => return false,
             (Some(cap), Some(Finding::Healthy)) => {
                 let added = cap - std::mem::replace(&mut avoided.floor, cap);
                 (avoided.step, avoided.due) = (Some(self.next_share(path, &avoided, added)), now);
-                path.callers.hold_open_calls();
                 // The limit may no longer hold anything back.
                 cap >= 1.0 || path.share < 0.9 * cap
             }
@@ -280,6 +306,10 @@ impl Recovery<'_> {
             }
             _ => return false,
         };
+        // Calls from before a step say nothing about it, unless they are a queue that it adds to.
+        if avoided.step.is_some() && avoided.due == now && !avoided.overloaded {
+            path.callers.hold_open_calls();
+        }
         path.avoided = Some(avoided);
         if is_released {
             path.release(now);
@@ -291,7 +321,9 @@ impl Recovery<'_> {
 
     /// Lowers the limit to a share that should not overload the destination, or to nothing, and sets the next test.
     fn take_back(&self, path: &mut Path, avoided: &mut Avoided, found: Finding) {
-        let relief = path.share * (1.0 - self.scope.excess(self.to));
+        // The destination's own callers stay, so the moved calls make up for all of its excess.
+        let excess = self.scope.excess(self.to) * self.scope.flow(self.to) / self.scope.movers;
+        let relief = path.share - excess / self.rate.max(f64::EPSILON);
         let share = if avoided.step.is_some() { avoided.floor } else { relief.min(avoided.floor * RELIEF) };
         avoided.relapses += u32::from(avoided.overloaded && avoided.step.is_some() && avoided.evidence.errors() > 0.5);
         avoided.hold(if found == Finding::Overloaded { share.max(FIRST_SHARE.0) } else { 0.0 });

@@ -266,12 +266,12 @@ impl Paths {
     }
 
     /// Whether the calls above the limit of `path` overload it, and would otherwise have gone to an unreachable one.
-    /// A path that fails only some calls would be better than none.
+    /// A path that fails only some calls would be better than none. Drops go on when the unreachable one loses its endpoints.
     fn may_drop(&self, path: &Path) -> bool {
         let avoided = || self.paths.values().filter_map(|path| path.avoided.as_ref());
         path.avoided.as_ref().is_some_and(|it| it.overloaded && it.cap() >= path.share_without_limits)
             && avoided().all(|it| it.overloaded || it.evidence.is_outage())
-            && avoided().any(|it| it.is_unreachable() && it.share_before > 0.0)
+            && (self.dropped > 0.0 || avoided().any(|it| it.is_unreachable() && it.share_before > 0.0))
     }
 
     /// The path `to` a destination, unless it is healthy.

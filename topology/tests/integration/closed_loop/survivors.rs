@@ -65,6 +65,50 @@ fn calls_of_an_unreachable_zone_are_dropped_rather_than_collapse_the_other() {
     }
 }
 
+/// Envoy reports a call as a success if the server cancels it at its deadline, or refuses it for lack of room.
+#[test]
+fn a_queue_that_has_drained_before_is_an_overload_even_if_no_call_seems_to_fail() {
+    each_seed(|seed| {
+        let mut world = World::new(&[&[3, 3]], &[], seed).with_capacity(50.0);
+        (world.queue, world.lagging) = (2.0 * world.deadline, true);
+        let mut run = Run::new(world.with_callers(0, 1, 100.0).with_callers(1, 1, 100.0)).for_outages();
+        for caller in &mut run.world.callers {
+            caller.edit = |sample| sample.succeeded += std::mem::take(&mut sample.failed);
+        }
+        run.run(40.0).world.zones[1].fault = DROPPED;
+        expect!(run, run.run(300.0).success(40.0..340.0), >= 0.6);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_zone_that_gains_room_but_turns_slow_gets_all_calls() {
+    each_seed(|seed| {
+        let mut run = after(DROPPED, 62.5, 0.01, seed);
+        let zone = &mut run.run(55.0).world.zones[1];
+        (zone.capacity, zone.fault.delay) = (f64::INFINITY, 0.4);
+        expect!(run, run.run(120.0).success(160.0..220.0), >= 0.97);
+        Ok(())
+    });
+}
+
+/// Kubernetes notices a dead node after about 40 s.
+#[test]
+fn calls_are_still_dropped_once_the_unreachable_pods_are_unready() {
+    for pods in [3, 0] {
+        each_seed(|seed| {
+            let mut run = after(DROPPED, 62.5, 0.01, seed);
+            let zone = &mut run.run(35.0).world.zones[0];
+            (zone.pods, zone.ready) = (pods, 0);
+            expect!(run, run.run(120.0).success(80.0..200.0), >= 0.5);
+            let zone = &mut run.world.zones[0];
+            (zone.pods, zone.ready, zone.fault) = (3, 3, Fault::default());
+            expect!(run, run.run(120.0).success(220.0..320.0), >= 0.99);
+            Ok(())
+        });
+    }
+}
+
 #[test]
 fn calls_are_still_dropped_after_a_restart() {
     each_seed(|seed| {
