@@ -307,7 +307,7 @@ fn of_paths(paths: &[PathShown]) -> Vec<Metric> {
     let count = |state: &str| {
         (vec![("state", state.to_owned())], paths.iter().filter(|path| path.state() == state).count() as f64)
     };
-    let (mut shares, mut errors, mut latencies) = (Vec::new(), Vec::new(), Vec::new());
+    let [mut shares, mut drops, mut errors, mut latencies]: [Vec<_>; 4] = Default::default();
     for path in paths.iter().take(MAX_PATHS) {
         let PathShown { status, .. } = path;
         let labels = |name, value: &str| {
@@ -321,6 +321,7 @@ fn of_paths(paths: &[PathShown]) -> Vec<Metric> {
         };
         let compared = |own, reference| [(labels("of", "path"), own), (labels("of", "reference"), reference)];
         shares.push((labels("state", path.state()), status.share));
+        drops.extend(status.dropped.map(|dropped| (labels("state", path.state()), dropped)));
         match status.evidence {
             Evidence::Errors { ratio, reference } => errors.extend(compared(ratio, reference)),
             Evidence::Latency { seconds, reference } => latencies.extend(compared(seconds, reference)),
@@ -335,6 +336,11 @@ fn of_paths(paths: &[PathShown]) -> Vec<Metric> {
             ["suspect", "degraded", "unreachable", "recovering"].map(count).into(),
         ),
         family("portolan_path_share", "The fraction of its source's calls that an unhealthy path gets", shares),
+        family(
+            "portolan_path_dropped_ratio",
+            "The fraction of its source's calls that clients drop to protect a path",
+            drops,
+        ),
         family(
             "portolan_path_error_ratio",
             "The fraction of calls that fail on an unhealthy path, and on what it is compared with",
@@ -433,13 +439,15 @@ mod tests {
 
     #[test]
     fn all_unhealthy_paths_are_counted_and_a_bounded_number_show_their_evidence() {
-        let paths: Vec<_> = (1..=150).map(|port| crate::fixtures::degraded(port, "a", "b")).collect();
+        let mut paths: Vec<_> = (1..=150).map(|port| crate::fixtures::degraded(port, "a", "b")).collect();
+        paths[0].status.dropped = Some(0.4);
         let shown = text(of_paths(&paths));
         let path = r#"service="checkout.shop:1",source="a/use1-a",destination="b/use1-a""#;
         for line in [
             r#"portolan_unhealthy_paths{state="degraded"} 150.0"#.to_owned(),
             r#"portolan_unhealthy_paths{state="unreachable"} 0.0"#.to_owned(),
             format!(r#"portolan_path_share{{{path},state="degraded"}} 0.005"#),
+            format!(r#"portolan_path_dropped_ratio{{{path},state="degraded"}} 0.4"#),
             format!(r#"portolan_path_error_ratio{{{path},of="path"}} 0.31"#),
             format!(r#"portolan_path_error_ratio{{{path},of="reference"}} 0.001"#),
         ] {
