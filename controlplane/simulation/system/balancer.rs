@@ -63,7 +63,8 @@ pub fn success(flows: &[Flow<'_>]) -> f64 {
 pub fn add_retries(flows: &mut [Flow<'_>]) -> f64 {
     let mut most = 1.0_f64;
     for own in flows.chunk_by_mut(|a, b| std::ptr::eq(a.backend, b.backend)) {
-        let Backend { share, retries, .. } = *own[0].backend;
+        // Dropped calls are not retried.
+        let (share, retries) = (own[0].backend.share * own[0].group.kept, own[0].backend.retries);
         let failed = if share > 0.0 { 1.0 - success(own) / share } else { 0.0 };
         let attempts: f64 = (0..=retries).map(|retry| failed.powi(retry.cast_signed())).sum();
         own.iter_mut().for_each(|flow| flow.share *= attempts);
@@ -102,8 +103,8 @@ impl<'a> Hop<'a, '_> {
             let first = usable.iter().map(|flow| flow.group.priority).min();
             usable.retain(|flow| Some(flow.group.priority) == first);
             let sum: f64 = usable.iter().map(|flow| flow.group.weight).sum();
-            flows
-                .extend(usable.into_iter().map(|flow| Flow { share: backend.share * flow.group.weight / sum, ..flow }));
+            let share = |group: &Group| backend.share * group.kept * group.weight / sum;
+            flows.extend(usable.into_iter().map(|flow| Flow { share: share(flow.group), ..flow }));
         }
         flows
     }
@@ -175,7 +176,9 @@ pub fn configured(backends: &[Backend]) -> Shares {
     for backend in backends {
         let first = backend.groups.iter().filter(|group| group.priority == 0 && !group.healthy.is_empty());
         let sum: f64 = first.clone().map(|group| group.weight).sum();
-        first.for_each(|group| *shares.entry(group.locality).or_default() += backend.share * group.weight / sum);
+        first.for_each(|group| {
+            *shares.entry(group.locality).or_default() += backend.share * group.kept * group.weight / sum
+        });
     }
     shares
 }

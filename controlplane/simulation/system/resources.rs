@@ -46,6 +46,8 @@ pub struct Group {
     pub priority: u32,
     pub weight: f64,
     pub healthy: Vec<SocketAddr>,
+    /// The fraction of calls that its assignment does not drop.
+    pub kept: f64,
 }
 
 #[derive(Default)]
@@ -164,6 +166,11 @@ pub fn decoded<M: Message + Default>(response: &Update) -> impl Iterator<Item = 
 
 /// Panics at an assignment that gRPC would NACK.
 pub fn groups(assignment: ClusterLoadAssignment) -> (String, Vec<Group>) {
+    let drops = assignment.policy.iter().flat_map(|policy| &policy.drop_overloads);
+    let kept = drops
+        .filter_map(|it| it.drop_percentage)
+        .map(|it| 1.0 - f64::from(it.numerator) / [1e2, 1e4, 1e6][it.denominator as usize]);
+    let kept = kept.product();
     let groups = Vec::from_iter(assignment.endpoints.iter().map(|group| {
         let name = group.locality.clone().unwrap();
         let healthy = group.lb_endpoints.iter().filter(|endpoint| endpoint.health_status() == HealthStatus::Healthy);
@@ -174,6 +181,7 @@ pub fn groups(assignment: ClusterLoadAssignment) -> (String, Vec<Group>) {
             priority: group.priority,
             weight: group.load_balancing_weight.map_or(0.0, |weight| weight.value.into()),
             healthy: healthy.map(address).collect(),
+            kept,
         }
     }));
     let addresses = Vec::from_iter(assignment.endpoints.iter().flat_map(|group| &group.lb_endpoints).map(address));

@@ -45,6 +45,8 @@ impl Tally {
             }
             succeeded -= chance.draw(succeeded, chance.errors.get(&flow.group.locality.region).copied().unwrap_or(0.0));
             self.add(flow, [issued, succeeded, chance.open(issued, flow, seconds)]);
+            let dropped = (issued as f64 * (1.0 / flow.group.kept - 1.0)).round() as u64;
+            self.cluster(flow.backend).total_dropped_requests += dropped;
         }
     }
 
