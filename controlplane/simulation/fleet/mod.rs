@@ -10,6 +10,7 @@ macro_rules! tests {
 mod caller;
 mod clocks;
 mod drains;
+mod drops;
 mod exchange;
 mod feedback;
 mod outages;
@@ -44,6 +45,7 @@ pub fn tests() -> Vec<Test> {
     [
         clocks::TESTS,
         drains::TESTS,
+        drops::TESTS,
         exchange::TESTS,
         feedback::TESTS,
         outages::TESTS,
