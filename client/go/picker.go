@@ -22,6 +22,8 @@ const (
 	// A failure multiplies the estimate by this, up to maxLatency seconds.
 	failureFactor = 4
 	maxLatency    = 60
+	// A failure that takes this many seconds replaces the estimate first. It has kept its call in flight, so it attracts no others.
+	lateFailure = 0.5
 	// A time that may be a stream's lifetime counts as at most this multiple of the estimate.
 	maxOutlier = 10
 	// Up to this multiple of the fast peers' latency is not slow.
@@ -90,8 +92,8 @@ func (s *stats) record(code codes.Code, duration time.Duration) {
 			s.sample(latency)
 		}
 	case codes.Unknown, codes.DeadlineExceeded, codes.ResourceExhausted, codes.Internal, codes.Unavailable, codes.DataLoss:
-		if s.isMeasured {
-			s.estimate = max(s.estimate, latency)
+		if s.isMeasured && (latency >= lateFailure || latency > s.estimate) {
+			s.estimate = latency
 		}
 		s.estimate = min(s.estimate*failureFactor, maxLatency)
 		s.penalty = min(s.penalty+failurePenalty, maxPenalty)

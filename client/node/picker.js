@@ -11,6 +11,8 @@ const AVOIDED = 2;
 /** A failure multiplies the estimate by this, up to MAX_LATENCY. */
 const FAILURE_FACTOR = 4;
 const MAX_LATENCY = 60;
+/** A failure that takes this many seconds replaces the estimate first. It has kept its call in flight, so it attracts no others. */
+const LATE_FAILURE = 0.5;
 /** A time that may be a stream's lifetime counts as at most this multiple of the estimate. */
 const MAX_OUTLIER = 10;
 /** Up to this multiple of the fast peers' latency is not slow. */
@@ -77,7 +79,8 @@ class Stats {
       if (this.isMeasured && latency > this.estimate) this.#sample(latency);
     } else if (FAULTS.has(code)) {
       this.penalty = Math.min(this.penalty + PENALTY, MAX_PENALTY);
-      this.estimate = Math.min(Math.max(this.estimate, this.isMeasured ? latency : 0) * FAILURE_FACTOR, MAX_LATENCY);
+      if (this.isMeasured && (latency >= LATE_FAILURE || latency > this.estimate)) this.estimate = latency;
+      this.estimate = Math.min(this.estimate * FAILURE_FACTOR, MAX_LATENCY);
       this.samples += 1;
       this.hasFailed = true;
     } else {

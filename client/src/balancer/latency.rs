@@ -22,6 +22,9 @@ const FORGOTTEN: f32 = 0.05;
 /// A failure multiplies the estimate by `FAILURE`, up to `MOST` seconds.
 const FAILURE: f32 = 4.0;
 const MOST: f32 = 60.0;
+/// A failure that takes this many seconds has kept its request in flight, so it attracts no others. Its latency replaces
+/// the estimate before that is multiplied, or the first endpoint to recover from an overload would get all requests.
+const LATE: f32 = 0.5;
 /// The placeholder before the estimate is initialized: a unit that failures multiply.
 const UNKNOWN: f32 = 1.0;
 /// A cancelled request or a late failure counts as at most this multiple of the mean.
@@ -63,9 +66,11 @@ impl Peers {
         }
     }
 
-    /// The same, but only repeated failures count as slowness, and never as more than 8.
-    pub(super) fn tolerant(self) -> Self {
-        Self { good: self.good.map(|good| good.max(MOST / (8.0 * TOLERANCE))), ..self }
+    /// If all peers with recent requests have only failed, the others count as far faster. Otherwise a busy one would never
+    /// be tried beside one that fails at once.
+    pub(super) fn or_untried(self) -> Self {
+        let fast = Some(MOST / 1000.0);
+        if self.good == Some(MOST) { Self { typical: fast, good: fast, avoided: 1.0 } } else { self }
     }
 }
 
@@ -151,7 +156,7 @@ impl Latency {
         self.update(|parts| {
             let least =
                 after.filter(|_| parts.begun).map_or(0.0, |after| after.as_secs_f32().min(parts.seconds * QUIET));
-            let seconds = (parts.seconds.max(least) * FAILURE).min(MOST);
+            let seconds = (if least >= LATE { least } else { parts.seconds.max(least) } * FAILURE).min(MOST);
             Parts { seconds, now: parts.now.saturating_add(1), ..parts }
         });
     }

@@ -36,8 +36,8 @@ pub(super) struct Past {
     pub(super) presence: Presence,
     /// Whether the entire locality was ejected and has not yet regained its full share.
     pub(super) ejected: bool,
-    /// When all its endpoints last failed calls in their queues.
-    pub(super) overloaded: Option<Instant>,
+    /// When its endpoints last shared a fault.
+    pub(super) shared_fault: Option<Instant>,
     /// Median endpoint latency at full share, in seconds: a moving average over about ten evaluations.
     usual: Option<f32>,
     /// Median endpoint latency since recovery, in seconds: a moving average over about four evaluations.

@@ -410,21 +410,20 @@ impl<T> State<T> {
             self.localities[at].past.newcomers.after(new.map(|(_, member)| member.interval.latency), peers.typical);
         let out = health::evaluate(&members, others, &self.outliers, chance);
         let is_shared = self.compares() && health::is_shared(&members, &out, others);
-        let is_queued = is_shared && health::are_queued(&members, entries().map(|it| it.endpoint.in_flight()).sum());
         let past = &mut self.localities[at].past;
-        past.overloaded = is_queued.then_some(now).or(past.overloaded);
-        // Some queues drain later than others. The first endpoint to succeed must not get all calls.
-        let is_draining = past.overloaded.is_some_and(|at| now < at + self.outliers.base_ejection_time);
-        let peers = if is_draining { peers.tolerant() } else { peers };
+        past.shared_fault = is_shared.then_some(now).or(past.shared_fault);
+        let is_draining = past.shared_fault.is_some_and(|at| now < at + self.outliers.base_ejection_time);
+        let peers = if is_shared { peers.or_untried() } else { peers };
         let is_whole = members.iter().zip(&out).all(|(member, out)| member.ejected || *out);
-        let may_eject = is_whole || !(is_shared || is_draining);
         let (mut changed, mut calls) = (false, health::Counts::default());
         for ((address, member), out) in connected.iter().zip(members).zip(out) {
             let Some(entry) = self.entries.get_mut(address) else { continue };
             calls += health::Counts { succeeded: member.interval.succeeded, failed: member.interval.failed };
             entry.endpoint.settle(&member.interval, &peers);
             let before = entry.availability();
-            entry.health = if out && may_eject {
+            // After a shared fault, some queues drain later than others. Failing at once is no sign of a queue.
+            let is_spared = is_shared || (is_draining && (member.interval.busy || member.interval.failed == 0));
+            entry.health = if out && (is_whole || !is_spared) {
                 // Reset consecutive failures, or the endpoint would be ejected again before its probe finishes.
                 entry.endpoint.vitals.forget();
                 entry.health.eject(now, &self.outliers)

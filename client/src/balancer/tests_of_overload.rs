@@ -156,3 +156,18 @@ async fn a_zone_that_ends_the_drops_gets_no_hold_down() {
         assert_eq!(succeeded, 1.0, "reconnects first: {reconnects_first}");
     }
 }
+
+/// With so many open calls on the other endpoints, one that fails at once is the least busy by far.
+#[tokio::test(start_paused = true)]
+async fn endpoints_that_fail_at_once_after_a_surge_attract_no_calls() {
+    for (broken, seed) in [(1, 0), (2, 0), (2, 3), (3, 0)] {
+        let mut service = Service::new(&[1], 4, seed);
+        let opened = Vec::from_iter((0..80).map(|_| service.balancer.pick(&RequestInfo::default()).unwrap().hold()));
+        let _streams = Vec::from_iter(opened.into_iter().filter(|it| it.endpoint().address().port() >= 100 + broken));
+        service.call(3, 0.15, none).await;
+        service.call(5, 1.5, none).await;
+        service.call(4, 0.15, |port| port < 100 + broken).await;
+        let succeeded = service.call(20, 0.15, |port| port < 100 + broken).await;
+        assert!(succeeded > 0.95, "{broken} fail: {succeeded}");
+    }
+}

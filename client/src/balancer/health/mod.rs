@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 pub(super) use self::newcomers::Newcomers;
 pub(super) use self::outage::Outage;
-pub(super) use self::outlier::{Member, are_queued, evaluate, is_shared};
+pub(super) use self::outlier::{Member, evaluate, is_shared};
 pub(super) use self::trouble::Trouble;
 pub(super) use self::vitals::{Counts, Interval, Vitals};
 

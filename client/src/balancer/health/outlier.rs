@@ -74,11 +74,6 @@ pub(in crate::balancer) fn is_shared(members: &[Member], out: &[bool], others: b
     have_failed && calls.failure_ratio() >= SHARED.1 && !(others && calls.succeeded == 0)
 }
 
-/// Whether calls take about half an interval or longer, since so many are `open`.
-pub(in crate::balancer) fn are_queued(members: &[Member], open: u32) -> bool {
-    open >= members.iter().map(|it| it.interval.succeeded + it.interval.failed).sum::<u32>() / 2
-}
-
 /// Baseline statistics of the endpoints with enough requests. A statistic is absent if too few endpoints qualify.
 struct Usual {
     /// A success rate below this is too low.

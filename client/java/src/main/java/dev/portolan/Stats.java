@@ -10,6 +10,8 @@ final class Stats {
   /** A failure multiplies the estimate by this, up to MAX_LATENCY. */
   private static final double FAILURE_FACTOR = 4;
   private static final double MAX_LATENCY = 60;
+  /** A failure that takes this many seconds replaces the estimate first. It has kept its call in flight, so it attracts no others. */
+  private static final double LATE_FAILURE = 0.5;
   /** A time that may be a stream's lifetime counts as at most this multiple of the estimate. */
   private static final double MAX_OUTLIER = 10;
   /** Up to this multiple of the fast peers' latency is not slow. */
@@ -63,7 +65,10 @@ final class Stats {
         }
       }
       case UNKNOWN, DEADLINE_EXCEEDED, RESOURCE_EXHAUSTED, INTERNAL, UNAVAILABLE, DATA_LOSS -> {
-        estimate = Math.min(Math.max(estimate, isMeasured ? latency : 0) * FAILURE_FACTOR, MAX_LATENCY);
+        if (isMeasured && (latency >= LATE_FAILURE || latency > estimate)) {
+          estimate = latency;
+        }
+        estimate = Math.min(estimate * FAILURE_FACTOR, MAX_LATENCY);
         penalty = Math.min(penalty + PENALTY, MAX_PENALTY);
         samples++;
         hasFailed = true;
