@@ -22,7 +22,7 @@ const (
 	// A failure multiplies the estimate by this, up to maxLatency seconds.
 	failureFactor = 4
 	maxLatency    = 60
-	// A failure that takes this many seconds replaces the estimate first. It has kept its call in flight, so it attracts no others.
+	// After three failures, one that takes this many seconds replaces the estimate first. It has kept its call in flight, so it attracts no others.
 	lateFailure = 0.5
 	// A time that may be a stream's lifetime counts as at most this multiple of the estimate.
 	maxOutlier = 10
@@ -86,13 +86,14 @@ func (s *stats) record(code codes.Code, duration time.Duration) {
 	if s.isMeasured {
 		latency = min(latency, s.estimate*maxOutlier)
 	}
+	inRun := s.penalty > 2*failurePenalty
 	switch code {
 	case codes.Canceled:
 		if s.isMeasured && latency > s.estimate {
 			s.sample(latency)
 		}
 	case codes.Unknown, codes.DeadlineExceeded, codes.ResourceExhausted, codes.Internal, codes.Unavailable, codes.DataLoss:
-		if s.isMeasured && (latency >= lateFailure || latency > s.estimate) {
+		if s.isMeasured && ((inRun && latency >= lateFailure) || latency > s.estimate) {
 			s.estimate = latency
 		}
 		s.estimate = min(s.estimate*failureFactor, maxLatency)
@@ -100,7 +101,7 @@ func (s *stats) record(code codes.Code, duration time.Duration) {
 		s.samples++
 		s.hasFailed = true
 	default:
-		if s.isMeasured && s.penalty > 2*failurePenalty {
+		if s.isMeasured && inRun {
 			s.estimate = latency
 		}
 		s.penalty = 0

@@ -11,7 +11,7 @@ const AVOIDED = 2;
 /** A failure multiplies the estimate by this, up to MAX_LATENCY. */
 const FAILURE_FACTOR = 4;
 const MAX_LATENCY = 60;
-/** A failure that takes this many seconds replaces the estimate first. It has kept its call in flight, so it attracts no others. */
+/** After three failures, one that takes this many seconds replaces the estimate first. It has kept its call in flight, so it attracts no others. */
 const LATE_FAILURE = 0.5;
 /** A time that may be a stream's lifetime counts as at most this multiple of the estimate. */
 const MAX_OUTLIER = 10;
@@ -75,16 +75,17 @@ class Stats {
   end(code, duration) {
     this.inFlight -= 1;
     const latency = Math.max(Math.min(duration, this.isMeasured ? this.estimate * MAX_OUTLIER : Infinity, MAX_LATENCY), 1e-6);
+    const inRun = this.penalty > 2 * PENALTY;
     if (code === CANCELLED) {
       if (this.isMeasured && latency > this.estimate) this.#sample(latency);
     } else if (FAULTS.has(code)) {
       this.penalty = Math.min(this.penalty + PENALTY, MAX_PENALTY);
-      if (this.isMeasured && (latency >= LATE_FAILURE || latency > this.estimate)) this.estimate = latency;
+      if (this.isMeasured && ((inRun && latency >= LATE_FAILURE) || latency > this.estimate)) this.estimate = latency;
       this.estimate = Math.min(this.estimate * FAILURE_FACTOR, MAX_LATENCY);
       this.samples += 1;
       this.hasFailed = true;
     } else {
-      if (this.isMeasured && this.penalty > 2 * PENALTY) this.estimate = latency;
+      if (this.isMeasured && inRun) this.estimate = latency;
       this.penalty = 0;
       this.answers += 1;
       this.answerTime += latency;

@@ -91,11 +91,12 @@ impl<T> Endpoint<T> {
 
     /// Records a finished request. `latency` is the time to the first response byte, if there was one.
     pub(super) fn count(&self, outcome: Outcome, latency: Option<Duration>, report: Option<&OrcaReport>) {
+        let in_run = self.allocation.cell().failures() > 2;
         match outcome {
             Outcome::Success => {
                 self.succeeded.fetch_add(1, Relaxed);
                 self.vitals.success(latency);
-                if let Some(latency) = latency.filter(|_| self.allocation.cell().failures() > 2) {
+                if let Some(latency) = latency.filter(|_| in_run) {
                     self.latency.recovered(latency);
                 }
                 self.allocation.cell().recovered();
@@ -107,7 +108,7 @@ impl<T> Endpoint<T> {
                 self.failed.fetch_add(1, Relaxed);
                 self.vitals.failure();
                 self.allocation.cell().failed();
-                self.change_latency(|it| it.failed(latency));
+                self.change_latency(|it| it.failed(latency, in_run));
             }
             Outcome::Cancelled => {}
         }

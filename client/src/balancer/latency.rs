@@ -22,8 +22,8 @@ const FORGOTTEN: f32 = 0.05;
 /// A failure multiplies the estimate by `FAILURE`, up to `MOST` seconds.
 const FAILURE: f32 = 4.0;
 const MOST: f32 = 60.0;
-/// A failure that takes this many seconds has kept its request in flight, so it attracts no others. Its latency replaces
-/// the estimate before that is multiplied, or the first endpoint to recover from an overload would get all requests.
+/// A failure that takes this many seconds has kept its request in flight, so it attracts no others. In a run of failures, its
+/// latency replaces the estimate before that is multiplied, or the first endpoint to recover from an overload would get all requests.
 const LATE: f32 = 0.5;
 /// The placeholder before the estimate is initialized: a unit that failures multiply.
 const UNKNOWN: f32 = 1.0;
@@ -151,12 +151,12 @@ impl Latency {
         }
     }
 
-    /// Records a failure, with its latency if known.
-    pub(super) fn failed(&self, after: Option<Duration>) {
+    /// Records a failure, with its latency if known. `in_run`: whether the last three requests failed too.
+    pub(super) fn failed(&self, after: Option<Duration>, in_run: bool) {
         self.update(|parts| {
             let least =
                 after.filter(|_| parts.begun).map_or(0.0, |after| after.as_secs_f32().min(parts.seconds * QUIET));
-            let seconds = (if least >= LATE { least } else { parts.seconds.max(least) } * FAILURE).min(MOST);
+            let seconds = (if in_run && least >= LATE { least } else { parts.seconds.max(least) } * FAILURE).min(MOST);
             Parts { seconds, now: parts.now.saturating_add(1), ..parts }
         });
     }
@@ -226,7 +226,7 @@ mod tests {
         // A stream that was silent for minutes, then was cancelled or failed.
         let (quiet, broken) = (begun(0.01), begun(0.01));
         quiet.at_least(ms(300_000));
-        broken.failed(Some(ms(300_000)));
+        broken.failed(Some(ms(300_000)), false);
         assert!(
             quiet.parts().seconds < 0.05 && broken.parts().seconds < 0.5,
             "{:?} {:?}",
@@ -288,7 +288,7 @@ mod tests {
     fn a_fast_failure_repels_and_is_forgotten() {
         let latency = begun(0.1);
         latency.settle(None, &peers(0.1));
-        latency.failed(Some(ms(1)));
+        latency.failed(Some(ms(1)), false);
         assert!((latency.slowness() - FAILURE / TOLERANCE).abs() < 1e-3, "{}", latency.slowness());
         for _ in 0..300 {
             latency.settle(None, &peers(0.1));
@@ -299,7 +299,7 @@ mod tests {
     #[test]
     fn a_failure_before_the_beginning_counts_on() {
         let latency = Latency::default();
-        latency.failed(Some(ms(1)));
+        latency.failed(Some(ms(1)), false);
         assert_eq!(latency.slowness(), FAILURE);
         latency.settle(None, &peers(0.1));
         assert!((latency.parts().seconds - 0.4).abs() < 1e-6, "{:?}", latency.parts());

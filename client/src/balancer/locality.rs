@@ -64,11 +64,11 @@ impl Past {
     ///
     /// A control plane that took the whole share away and returns it in steps has had its own hold-down, so the client follows
     /// it. After a jump, as from a restarted control plane that missed the outage, the rest follows the client's ramp.
-    /// If the last assignment `has_dropped` calls, the other localities have no room for that rest.
-    pub(super) fn assign(&mut self, part: f64, has_dropped: bool) {
+    /// If the assignment `ends_drops`, even in part, the other localities have no room for that rest.
+    pub(super) fn assign(&mut self, part: f64, ends_drops: bool) {
         let reached = if matches!(self.presence, Presence::Returning { .. }) { self.paced_part } else { 0.0 };
         let is_step = part <= reached + LARGEST_STEP && (self.part > 0.0 || part < self.usual_part);
-        let follows = has_dropped || (is_step && self.part <= self.paced_part);
+        let follows = ends_drops || (is_step && self.part <= self.paced_part);
         self.paced_part = if follows { part } else { self.paced_part.min(part) };
         self.part = part;
     }

@@ -122,6 +122,13 @@ fn drops_calls(assignment: &Assignment) -> bool {
     assignment.drops.iter().any(|drops| !drops.is_empty())
 }
 
+/// Whether the calls that go to priority 0 are dropped less often `now` than `before`.
+fn drops_fewer(now: &Assignment, before: &Assignment) -> bool {
+    let dropped =
+        |it: &Assignment| it.drops.first().map_or(0, |drops| drops.iter().map(|it| u64::from(it.per_million)).sum());
+    dropped(now) < dropped(before)
+}
+
 impl<T: Default> State<T> {
     pub(super) fn new(chosen: Chosen, open_requests: Arc<OpenRequests>, cells: Arc<Cells>, load: LoadRecorder) -> Self {
         Self {
@@ -170,7 +177,7 @@ impl<T: Default> State<T> {
         // If no endpoint is serving yet, all are equally cold, so new ones skip warm-up.
         let serves = before.values().any(|entry| entry.availability().usable);
         let health = if serves { health::HealthStatus::NEW } else { health::HealthStatus::WHOLE };
-        let has_dropped = self.assignment.as_deref().is_some_and(drops_calls);
+        let ends_drops = self.assignment.as_deref().is_some_and(|before| drops_fewer(&assignment, before));
         let past: HashMap<_, _> =
             self.localities.drain(..).map(|locality| ((locality.cluster, locality.name), locality.past)).collect();
         for (priority, localities) in (0u32..).zip(&assignment.priorities) {
@@ -180,7 +187,7 @@ impl<T: Default> State<T> {
                 let cluster = Arc::clone(assignment.cluster_of(priority));
                 let key = (cluster, name.clone());
                 let mut past = past.get(&key).copied().unwrap_or_default();
-                past.assign(if priority == 0 { f64::from(group.weight) / weights } else { 0.0 }, has_dropped);
+                past.assign(if priority == 0 { f64::from(group.weight) / weights } else { 0.0 }, ends_drops);
                 let mut locality =
                     LocalityState::new(key.0, key.1, priority, (group.weight, group.endpoints.len()), past);
                 let reported = assignment.reported(priority);
@@ -413,7 +420,9 @@ impl<T> State<T> {
         let past = &mut self.localities[at].past;
         past.shared_fault = is_shared.then_some(now).or(past.shared_fault);
         let is_draining = past.shared_fault.is_some_and(|at| now < at + self.outliers.base_ejection_time);
-        let peers = if is_shared { peers.or_untried() } else { peers };
+        // If all have been tried and have failed, they must count as alike, or the first to succeed would get every request.
+        let has_untried = members.iter().any(|it| !it.ejected && it.interval.succeeded + it.interval.failed == 0);
+        let peers = if is_shared && has_untried { peers.or_untried() } else { peers };
         let is_whole = members.iter().zip(&out).all(|(member, out)| member.ejected || *out);
         let (mut changed, mut calls) = (false, health::Counts::default());
         for ((address, member), out) in connected.iter().zip(members).zip(out) {

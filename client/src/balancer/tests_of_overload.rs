@@ -65,11 +65,7 @@ impl Service {
     async fn call(&mut self, seconds: u32, load: f64, fail: impl Fn(u16) -> bool) -> f64 {
         let (mut calls, mut succeeded) = (0, 0);
         for _ in 0..seconds * (1000 / STEP.as_millis() as u32) {
-            let now = Instant::now();
-            for (pick, _, outcome, latency) in self.open.extract_if(.., |call| call.1 <= now) {
-                pick.finish(outcome, Some(latency), None);
-            }
-            self.balancer.tick(now);
+            let now = self.step();
             for _ in 0..self.pods {
                 if self.random.random_bool(load * STEP.div_duration_f64(WORK)) {
                     calls += 1;
@@ -79,6 +75,16 @@ impl Service {
             advance(STEP).await;
         }
         f64::from(succeeded) / f64::from(calls)
+    }
+
+    /// Ends the calls that are due, and returns the time.
+    fn step(&mut self) -> Instant {
+        let now = Instant::now();
+        for (pick, _, outcome, latency) in self.open.extract_if(.., |call| call.1 <= now) {
+            pick.finish(outcome, Some(latency), None);
+        }
+        self.balancer.tick(now);
+        now
     }
 
     fn start(&mut self, fail: impl Fn(u16) -> bool, now: Instant) -> Outcome {
@@ -170,4 +176,48 @@ async fn endpoints_that_fail_at_once_after_a_surge_attract_no_calls() {
         let succeeded = service.call(20, 0.15, |port| port < 100 + broken).await;
         assert!(succeeded > 0.95, "{broken} fail: {succeeded}");
     }
+}
+
+/// Another control plane may shed some load all the time.
+#[tokio::test(start_paused = true)]
+async fn drops_that_go_on_leave_the_hold_down_alone() {
+    let mut service = Service::new(&[1, 2], 3, 0);
+    service.assign(&[1, 2], 1);
+    service.ports(1).for_each(|port| report(&service.balancer, port, &down()));
+    service.call(5, 0.5, none).await;
+    service.ports(1).for_each(|port| report(&service.balancer, port, &Status::Ready));
+    service.call(1, 0.5, none).await;
+    service.assign(&[1, 2], 1);
+    service.idle_at.clear();
+    service.call(3, 0.5, none).await;
+    assert!(service.ports(2).all(|port| service.idle_at.contains_key(&port)), "{:?}", service.idle_at.keys());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_endpoint_to_succeed_after_a_shared_outage_is_not_overloaded() {
+    for (pods, seed) in [2, 3].into_iter().flat_map(|pods| (0..20).map(move |seed| (pods, seed))) {
+        let mut service = Service::new(&[1], pods, seed);
+        service.call(2, 0.75, none).await;
+        service.call(4, 0.75, |_| true).await;
+        let succeeded = service.call(10, 0.75, none).await;
+        assert!(succeeded > 0.99, "{pods} pods, seed {seed}: {succeeded}");
+    }
+}
+
+/// Such failures take as long as timeouts do, but are no sign of a queue. Even shares would fail 7.5%.
+#[tokio::test(start_paused = true)]
+async fn a_slow_service_avoids_an_endpoint_that_fails_some_calls() {
+    let (mut service, mut outcomes) = (Service::new(&[1], 4, 0), Vec::new());
+    for _ in 0..6000 {
+        let now = service.step();
+        let pick = service.balancer.pick(&RequestInfo::default()).unwrap();
+        let fails = pick.endpoint().address().port() == 100 && service.random.random_bool(0.3);
+        let outcome = if fails { Outcome::Failure } else { Outcome::Success };
+        let latency = Duration::from_millis(service.random.random_range(1000..2000));
+        service.open.push((pick.hold(), now + latency, outcome, latency));
+        outcomes.push(outcome);
+        advance(10 * STEP).await;
+    }
+    let failed = outcomes.iter().filter(|it| **it == Outcome::Failure).count();
+    assert!(failed < outcomes.len() / 50, "{failed} of {}", outcomes.len());
 }

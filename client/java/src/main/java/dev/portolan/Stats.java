@@ -10,7 +10,7 @@ final class Stats {
   /** A failure multiplies the estimate by this, up to MAX_LATENCY. */
   private static final double FAILURE_FACTOR = 4;
   private static final double MAX_LATENCY = 60;
-  /** A failure that takes this many seconds replaces the estimate first. It has kept its call in flight, so it attracts no others. */
+  /** After three failures, one that takes this many seconds replaces the estimate first. It has kept its call in flight, so it attracts no others. */
   private static final double LATE_FAILURE = 0.5;
   /** A time that may be a stream's lifetime counts as at most this multiple of the estimate. */
   private static final double MAX_OUTLIER = 10;
@@ -58,6 +58,7 @@ final class Stats {
   /** Adds the outcome of a call. */
   void record(Status.Code code, double duration) {
     double latency = Math.min(Math.max(duration, 1e-6), isMeasured ? Math.min(estimate * MAX_OUTLIER, MAX_LATENCY) : MAX_LATENCY);
+    boolean inRun = penalty > 2 * PENALTY;
     switch (code) {
       case CANCELLED -> {
         if (isMeasured && latency > estimate) {
@@ -65,7 +66,7 @@ final class Stats {
         }
       }
       case UNKNOWN, DEADLINE_EXCEEDED, RESOURCE_EXHAUSTED, INTERNAL, UNAVAILABLE, DATA_LOSS -> {
-        if (isMeasured && (latency >= LATE_FAILURE || latency > estimate)) {
+        if (isMeasured && ((inRun && latency >= LATE_FAILURE) || latency > estimate)) {
           estimate = latency;
         }
         estimate = Math.min(estimate * FAILURE_FACTOR, MAX_LATENCY);
@@ -74,7 +75,7 @@ final class Stats {
         hasFailed = true;
       }
       default -> {
-        if (isMeasured && penalty > 2 * PENALTY) {
+        if (isMeasured && inRun) {
           estimate = latency;
         }
         penalty = 0;
