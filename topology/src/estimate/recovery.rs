@@ -255,7 +255,11 @@ impl Recovery<'_> {
         let (mut avoided, Failback { hold_down, ramp, .. }) = (avoided.clone(), scope.context.policy.locality.failback);
         let found = path.has_reported(now).then(|| self.examine(path, &avoided)).flatten();
         let measured = now.saturating_sub(path.settled);
-        let succeeds = path.is_forced() && path.has_reported(now) && path.latest(now).succeeded() > HINT;
+        // Clients with a narrower plan may have no other path.
+        let (own, others) = (path.latest(now), self.others.values().map(|it| it.latest(now).issued).sum::<f64>());
+        let exceeds_limit = own.succeeded() > (avoided.cap() + LARGEST_TRIAL) * (own.issued + others);
+        let is_used = path.is_forced() || (exceeds_limit && !avoided.overloaded);
+        let succeeds = is_used && path.has_reported(now) && own.succeeded() > HINT;
         // A hold-down protects calls that have found a working path.
         let is_rescued = self.others.values().any(|it| it.displaced() > SAMPLE && !it.is_unreachable());
         let is_refused = avoided.is_unreachable() && !scope.answers(self.to);
@@ -277,7 +281,7 @@ impl Recovery<'_> {
                 false
             }
             // It is used in spite of its limit, and works.
-            (None, Some(Finding::Healthy)) if path.is_forced() && path.suspect.is_none() => true,
+            (_, Some(Finding::Healthy)) if is_used && path.suspect.is_none() => true,
             (None, _) if (PERSISTENCE..LASTING).contains(&measured) && self.are_streams(path, &avoided) => {
                 path.callers.hold_open_calls();
                 true

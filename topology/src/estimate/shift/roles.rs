@@ -33,7 +33,12 @@ impl Shift {
             // The Rust client leaves a failing locality by itself.
             path if path.share > 0.0 => path.rate(now) > 0.01,
             // The planner moves the calls that it forces on avoided paths whenever a limit changes.
-            path => path.avoided.is_some() && now < path.settled + 2 * REPORTED,
+            path if path.avoided.is_some() => now < path.settled + 2 * REPORTED,
+            // It has no share of its own, so a tie must leave it a sample.
+            _ => {
+                self.shares_before.remove(to);
+                false
+            }
         });
     }
 

@@ -193,7 +193,10 @@ impl Paths {
             if !has_limits {
                 path.share_without_limits = path.share;
             }
-            let applies = |it: &Avoided| if it.is_unreachable() { unreachable != Mode::Off } else { is_enforced };
+            let applies = |it: &Avoided| match it.is_unreachable() {
+                true => unreachable != Mode::Off,
+                false => is_enforced || (degraded == Mode::Enforce && it.evidence.is_outage()),
+            };
             if path.avoided.as_ref().is_some_and(|avoided| !applies(avoided)) {
                 path.release(scope.now);
             }

@@ -182,3 +182,28 @@ fn calls_do_not_go_back_and_forth_when_about_nine_in_ten_fail() {
         });
     }
 }
+
+#[test]
+fn a_failing_failover_target_stays_avoided_when_the_pods_at_home_are_gone() {
+    each_seed(|seed| {
+        let mut run = warm(seed);
+        [0, 1, 2, 3].into_iter().for_each(|zone| run.world.zones[zone].fault = failing(1.0));
+        run.run(20.0).world.zones[..2].iter_mut().for_each(|zone| zone.ready = 0);
+        expect!(run, run.run(5.0).success(50.0..55.0), >= 0.98);
+        Ok(())
+    });
+}
+
+/// The other region's paths are being tested when the comparison begins, and lose their limits during it.
+#[test]
+fn shares_settle_when_the_last_zone_fails_after_the_others() {
+    each_seed(|seed| {
+        let mut run = Run::new(World::new(&[&[3, 3], &[3, 3]], &[100], seed).with_callers(0, 1, 100.0)).for_outages();
+        run.run(30.0).world.zones.iter_mut().for_each(|zone| zone.fault = DROPPED);
+        run.run(5.0).world.zones[1].fault = failing(0.0);
+        run.run(45.0).world.zones[1..].iter_mut().for_each(|zone| zone.fault = failing(1.0));
+        let before = run.run(60.0).transitions.len();
+        expect!(run, run.run(60.0).transitions.len() - before, <= 12);
+        Ok(())
+    });
+}
