@@ -92,10 +92,10 @@ impl Run {
     }
 
     /// Asks the client's own replica: only that has its ramps and hold-downs.
-    fn explain(&mut self, client: &Client) -> Result<Option<Value>, Violation> {
+    fn explain(&mut self, client: &Client, service: &str) -> Result<Option<Value>, Violation> {
         let Some(replica) = self.system.serving(client).cloned() else { return Ok(None) };
         let (call, zone) = (&client.call, client.locality.zone_name());
-        let line = format!("GET explain/{}:{}?from={zone}&cluster=c{}", call.service, PORTS[call.port].1, call.cluster);
+        let line = format!("GET explain/{service}:{}?from={zone}&cluster=c{}", PORTS[call.port].1, call.cluster);
         if !self.system.world.lock().files[call.cluster].lists_zone(client.locality) || self.is_unmatched(client) {
             return Ok(None);
         }
@@ -111,7 +111,7 @@ impl Run {
         for client in Vec::from_iter(self.federated_clients().into_iter().filter(is_described)) {
             // `explain` is a second old when it is compared, so the two may differ for as long as a ramp lasts.
             self.eventually(Invariant::Explain, 150, |run| {
-                let Some(explained) = run.explain(&client)? else { return Ok(None) };
+                let Some(explained) = run.explain(&client, &client.call.service)? else { return Ok(None) };
                 let mut shares = Shares::new();
                 for (share, plan) in plans(&explained) {
                     for entry in list(&plan["priorities"][0]).iter().filter(|entry| entry["unhealthy"] != true) {
@@ -150,8 +150,14 @@ impl Run {
 
     /// Why the plan of `client` may still change.
     fn movement(&mut self, client: &Client) -> Result<Option<String>, Violation> {
-        let explained = if client.call.name.is_federated() { self.explain(client)? } else { None };
-        let explained = explained.unwrap_or_default().to_string();
+        let call = &client.call;
+        let own =
+            if call.name.is_federated() { self.explain(client, &call.service)? } else { None }.unwrap_or_default();
+        let mut explained = own.to_string();
+        // Only a backend's own answer has the source of its capacity.
+        for backend in plans(&own).iter().filter_map(|it| it.1["service"].as_str()).filter(|it| *it != call.service) {
+            explained += &self.explain(client, backend)?.unwrap_or_default()["loads"].to_string();
+        }
         let Some(shown) = self.shown(client) else { return Ok(Some("it is not served".to_owned())) };
         // `explain` does not describe a `cluster.local` name.
         let is_away = served(client).into_keys().any(|to| to != client.locality);
