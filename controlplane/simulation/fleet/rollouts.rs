@@ -6,13 +6,14 @@ use serde_json::Value;
 
 use super::caller::Caller;
 use super::script::{Fleet, host_of};
-use crate::history::PodState;
+use crate::history::{Event, PodState, Stop};
 use crate::oracle::rules::list;
 
 tests![
     a_harmless_edit_reaches_the_regions_one_interval_apart,
     a_harmful_edit_is_reverted_in_its_first_region_also_right_after_another,
     a_region_reverts_without_a_quorum_and_remembers_that,
+    a_rollout_that_the_loss_of_a_quorum_has_stopped_says_so_and_how_to_go_on,
     whoever_is_killed_in_a_stage_one_version_remains_and_a_new_restriction_holds,
     trouble_that_outlasts_a_revert_is_not_blamed_on_the_edit,
     predicted_harm_is_a_warning_and_under_a_guard_a_refusal,
@@ -143,6 +144,24 @@ fn a_region_reverts_without_a_quorum_and_remembers_that() {
     fleet.repair(&host_of("c0"), &["c1-0", "c2-0"]);
     fleet.until("Raft has the revert", |it| it.revision("c2") > Some(id));
     assert_eq!((retries(&callers), &rollout(&mut fleet, "c2", id)["state"]), ([0; 3], &"Reverted".into()));
+}
+
+fn a_rollout_that_the_loss_of_a_quorum_has_stopped_says_so_and_how_to_go_on() {
+    let (mut fleet, callers) = guarded(89, 1);
+    let id = fleet.write("c0", &policy("retry: {attempts: 1}"));
+    for cluster in [1, 2] {
+        fleet.apply(&Event::Restart { cluster, replica: 0, how: Stop::Wiped, seconds: 2 });
+    }
+    fleet.pass(2 * INTERVAL);
+    assert_mentions(&rollout(&mut fleet, "c0", id)["message"], "it needs a Raft leader to advance");
+    let problems = fleet.get("c0", "status")["problems"].take();
+    assert_eq!(problems[0]["kind"], "policy_data_lost");
+    assert_mentions(&problems[0]["fix"], "portolan policy recover");
+
+    fleet.request("c0", "POST", "recover", "");
+    fleet.pass(INTERVAL);
+    assert_eq!(list(&fleet.get("c0", "status")["problems"]), [] as [Value; 0]);
+    fleet.until("every region has one version", |_| retries(&callers).windows(2).all(|pair| pair[0] == pair[1]));
 }
 
 fn whoever_is_killed_in_a_stage_one_version_remains_and_a_new_restriction_holds() {

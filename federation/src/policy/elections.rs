@@ -136,7 +136,7 @@ fn log_changes(before: &[Voter], now: &[Voter]) {
             Answers::Yes => tracing::info!(%cluster, "the Raft voter is reachable"),
             Answers::No => tracing::warn!(%cluster, "the Raft voter is unreachable"),
             Answers::WithAnotherSeat => {
-                tracing::warn!(%cluster, "the Raft voter has lost its data; run `portolan policy voters --as-topology`");
+                tracing::warn!(%cluster, "the Raft voter has lost its data; `portolan policy voters` shows the next step");
             }
         }
     }

@@ -30,6 +30,17 @@ pub fn marked(topology: &Topology) -> BTreeSet<ClusterName> {
     topology.voters().into_iter().map(|cluster| cluster.name.clone()).collect()
 }
 
+fn count(status: &Standing, answers: Answers) -> usize {
+    status.voters.iter().filter(|voter| voter.answers == answers).count()
+}
+
+/// Says so if too few voters have kept their data to form a quorum again.
+pub fn lost_quorum(status: &Standing) -> Option<String> {
+    let (all, replaced) = (status.voters.len(), count(status, Answers::WithAnotherSeat));
+    (all > 0 && (all - replaced) * 2 <= all)
+        .then(|| format!("{replaced} of {all} voters lost their data directory, so the quorum cannot return"))
+}
+
 /// What is wrong with this cluster's Raft member or with the voters, and the fix.
 pub fn trouble(status: &Standing, progress: &Progress, topology: &Topology) -> Option<String> {
     if let Some(why) = &status.ended {
@@ -48,15 +59,12 @@ pub fn trouble(status: &Standing, progress: &Progress, topology: &Topology) -> O
             marked.join(", ")
         ));
     }
-    let count = |answers| status.voters.iter().filter(|voter| voter.answers == answers).count();
-    let (all, replaced) = (status.voters.len(), count(Answers::WithAnotherSeat));
     // Changing the voters needs a quorum.
-    if all > 0 && (all - replaced) * 2 <= all {
-        return Some(format!(
-            "{replaced} of {all} voters lost their data directory, so the quorum cannot return. Next: portolan policy recover"
-        ));
+    if let Some(loss) = lost_quorum(status) {
+        return Some(format!("{loss}. Next: portolan policy recover"));
     }
-    if all > 0 && status.leader.is_none() && count(Answers::Yes) * 2 <= all {
+    let all = status.voters.len();
+    if all > 0 && status.leader.is_none() && count(status, Answers::Yes) * 2 <= all {
         let missing = status.voters.iter().filter(|voter| voter.answers != Answers::Yes);
         let missing: Vec<&str> = missing.map(|voter| voter.cluster.as_str()).collect();
         return Some(format!(

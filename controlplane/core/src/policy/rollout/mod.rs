@@ -55,8 +55,10 @@ impl PolicyService {
     /// The rollouts that are running or reverted, oldest first.
     pub fn rollouts(&self) -> Vec<(Arc<Rollout>, RolloutShown)> {
         let (verdicts, topology) = (self.verdicts.borrow().clone(), self.topology.borrow().clone());
-        let shown =
-            |it: &Rollout| RolloutShown::current(it, verdicts.get(&it.tag()).unwrap_or(&Judged::default()), &topology);
+        let has_leader = self.raft().standing().borrow().leader.is_some();
+        let shown = |it: &Rollout| {
+            RolloutShown::current(it, verdicts.get(&it.tag()).unwrap_or(&Judged::default()), &topology, has_leader)
+        };
         self.raft().machine().rollouts().iter().map(|it| (it.clone(), shown(it))).collect()
     }
 

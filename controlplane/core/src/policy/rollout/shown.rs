@@ -59,7 +59,7 @@ impl RolloutShown {
     }
 
     /// As it is now. A veto counts before Raft has it.
-    pub(super) fn current(rollout: &Rollout, judged: &Judged, topology: &Topology) -> Self {
+    pub(super) fn current(rollout: &Rollout, judged: &Judged, topology: &Topology, has_leader: bool) -> Self {
         match (&rollout.state, &judged.veto) {
             (State::Running, Some(veto)) => {
                 Self::recorded(&rollout.with(State::Reverted { why: veto.describe(), is_harm: true, at: rollout.at }))
@@ -67,6 +67,9 @@ impl RolloutShown {
             (State::Running, None) => {
                 let mut shown = Self::recorded(rollout);
                 shown.awaited = judged.awaited(rollout, topology).into_iter().cloned().collect();
+                if !has_leader {
+                    shown.message += "; it needs a Raft leader to advance, and this replica knows of none";
+                }
                 shown
             }
             _ => Self::recorded(rollout),

@@ -3,6 +3,7 @@
 use portolan_core::catalog::model::Inputs;
 use portolan_core::policy::PolicyService;
 use portolan_core::policy::agreement::Mismatch;
+use portolan_core::policy::voters::lost_quorum;
 use portolan_topology::policy::Owner;
 use portolan_topology::view::Liveness;
 use portolan_xds::resources::name::ResourceName;
@@ -12,6 +13,7 @@ use crate::admin::model::Problem;
 
 const RESTORE: &str = "run `portolan policy backup FILE` against a cluster whose policy is right, then `portolan policy \
                        restore FILE` while all clusters are reachable";
+const RECOVER: &str = "run `portolan policy recover` against a cluster that has kept its data";
 
 /// Puts a recent change of the service's policy first among the possible causes. A message starts with its name.
 pub(super) fn suspect(policy: &PolicyService, outage: &mut Problem) {
@@ -36,6 +38,8 @@ pub(super) fn find(policy: &PolicyService, inputs: &Inputs) -> Vec<Problem> {
     let own = &inputs.cluster;
     let lost = policy.raft().progress().data_loss;
     let lost = lost.map(|loss| POLICY_DATA_LOST.problem(loss, "see docs/disaster-recovery.md#a-rolled-back-volume"));
+    let quorum = lost_quorum(&policy.raft().standing().borrow());
+    let lost = lost.or(quorum.map(|loss| POLICY_DATA_LOST.problem(loss, RECOVER)));
     let clusters = policy.agreement.clusters().into_iter().filter_map(|(cluster, mismatch)| {
         // A cluster that was down during a restore joins the new group when it returns, so only fresh ones count.
         let is_up = inputs.remote.clusters.get(&cluster)?.liveness == Liveness::Fresh;
