@@ -265,6 +265,8 @@ impl Recovery<'_> {
         let is_refused = avoided.is_unreachable() && !scope.answers(self.to);
         let is_draining =
             avoided.overloaded && scope.queue(self.to, path).is_some_and(|it| measured < DRAINING || it.drains(now));
+        // A narrower plan may leave out the share of a test.
+        let is_unused = scope.source.mixed && path.run.issued == 0.0 && measured >= PATIENCE;
         let mut learns = false;
         let is_released = match (avoided.step, found) {
             _ if path.is_unreachable() && (succeeds || !(is_rescued || is_refused)) => true,
@@ -304,7 +306,7 @@ impl Recovery<'_> {
                 cap >= 1.0 || path.share < 0.9 * cap
             }
             // Nothing would be sent there anyway, or nobody calls.
-            (Some(_), None) if measured >= 2 * REPORTED && (path.share == 0.0 || self.rate < 0.01) => {
+            (Some(_), None) if measured >= 2 * REPORTED && (path.share == 0.0 || self.rate < 0.01 || is_unused) => {
                 (avoided.step, avoided.due) = (None, now + path.backoff(&avoided, hold_down));
                 !is_refused
             }
