@@ -15,7 +15,6 @@ use portolan_core::gateway::objects::ObjectName;
 use portolan_core::readiness::Readiness;
 use portolan_core::tasks;
 use portolan_federation::exchange::Exchange;
-use portolan_xds::resources::cache::ResourceCache;
 use portolan_xds::resources::cache::unserved::{Cause, Unserved};
 use portolan_xds::resources::name::ResourceName;
 use portolan_xds::xds::server::XdsServer;
@@ -80,6 +79,7 @@ impl Outages {
         let task = tasks::spawn("outages", async move {
             // A replica that is starting may not know of endpoints yet.
             readiness.wait().await;
+            let cluster = catalog.with_inputs(|inputs| inputs.cluster.clone());
             let mut checks = tokio::time::interval(Duration::from_secs(1));
             checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
             let (mut streaks, mut were_refused) = (Streaks::default(), BTreeSet::new());
@@ -88,7 +88,9 @@ impl Outages {
                 let rises: Found = errors.lock().step().into_iter().map(errors_rising).collect();
                 let has_pods = |name: &Name| catalog.with_inputs(|inputs| has_pods(inputs, name));
                 let (refused, failing) = (refused.borrow().clone(), failing.borrow().clone());
-                let mut unserved = unserved(&cache, &errors);
+                let mut unserved = cache.unserved();
+                unserved.extend(gateways.unserved(&cluster));
+                ignore_working(&mut unserved, &errors);
                 continue_refusals(&mut were_refused, &refused, &slot.borrow()[0], &mut unserved);
                 let (names, mut lacking) = without_endpoints(unserved, &refused, &failing, has_pods);
                 stranded.send_replace(names);
@@ -123,10 +125,9 @@ impl Outages {
 }
 
 /// A client that has reconnected needs no answer while the endpoints that it has work.
-fn unserved(cache: &ResourceCache, errors: &Mutex<Errors>) -> Vec<Unserved> {
-    let (mut all, working) = (cache.unserved(), LazyCell::new(|| errors.lock().working()));
-    all.retain(|it| it.cause != Cause::Unanswered || !working(&it.name));
-    all
+fn ignore_working(unserved: &mut Vec<Unserved>, errors: &Mutex<Errors>) {
+    let working = LazyCell::new(|| errors.lock().working());
+    unserved.retain(|it| it.cause != Cause::Unanswered || !working(&it.name));
 }
 
 /// Removing pods that refuse connections does not end their outage, although without reports the name looks unused.

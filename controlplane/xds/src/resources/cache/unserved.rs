@@ -32,6 +32,12 @@ pub struct Unserved {
     pub is_dialed: bool,
 }
 
+impl Unserved {
+    pub(crate) fn unanswered(backend: &Backend, cluster: ClusterName) -> Self {
+        Self { name: name_of(backend), cluster, cause: Cause::Unanswered, is_dialed: false }
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Cause {
     /// The service or its port does not exist.

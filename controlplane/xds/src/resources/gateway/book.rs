@@ -5,8 +5,10 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use portolan_core::gateway::objects::ObjectName;
+use portolan_topology::names::ClusterName;
 
 use super::GatewayResources;
+use crate::resources::cache::unserved::Unserved;
 
 /// Receives a gateway's resources. It is called from the task that made the change, so it must not block.
 pub trait GatewayWatcher: Send + Sync + 'static {
@@ -67,6 +69,14 @@ impl GatewayBook {
         let state = self.state.lock();
         let is_missing = |name: &&ObjectName| state.current.as_ref().is_some_and(|all| !all.contains_key(*name));
         state.watchers.keys().filter(is_missing).cloned().collect()
+    }
+
+    /// The backends for which the Envoys here, in `cluster`, get no routes yet.
+    #[doc(hidden)]
+    pub fn unserved(&self, cluster: &ClusterName) -> Vec<Unserved> {
+        let state = self.state.lock();
+        let watched = state.watchers.keys().filter_map(|name| state.current.as_ref()?.get(name)?.as_ref());
+        watched.flat_map(|it| &it.awaited).map(|backend| Unserved::unanswered(backend, cluster.clone())).collect()
     }
 
     /// How many resources were encoded since the start.

@@ -43,6 +43,8 @@ pub struct GatewayResources {
     pub(crate) cluster_tls: BTreeMap<Arc<str>, Bytes>,
     /// The backends that its routes give a weight.
     pub(crate) weighted: BTreeSet<Backend>,
+    /// The backends without an answer, for which some of its routes are withheld.
+    awaited: BTreeSet<Backend>,
     /// Whether it is a forward proxy, which subscribes to a cluster at the first request.
     pub(crate) is_proxy: bool,
     carried: Arc<Carried>,
@@ -119,7 +121,9 @@ impl GatewayResources {
         pending: &BTreeSet<Backend>,
         policy_of: PolicyOf<'_>,
     ) {
-        if site.upstreams().any(|upstream| pending.contains(&upstream.backend)) {
+        let mut awaited = site.upstreams().filter_map(|upstream| pending.get(&upstream.backend)).peekable();
+        if awaited.peek().is_some() {
+            self.awaited.extend(awaited.cloned());
             self.own.insert((Kind::Rds, name.into()), Lookup::Unknown);
         } else {
             self.add(Kind::Rds, name, &route::configuration(name, site, others, policy_of));
