@@ -274,6 +274,9 @@ impl Shift {
         let (scope, whole) = (field.scope, self.whole());
         let size = 0.4 * self.trial_size(field.rate);
         let on_trial = field.allowed.iter().filter(|to| self.sampled.get(*to).is_some_and(|it| it.on_trial));
+        // Slowness is no reason to fail many calls.
+        let is_down = |to: &&Locality| field.paths[*to].avoided.as_ref().is_some_and(|it| it.evidence.is_outage());
+        let on_trial = on_trial.filter(|to| self.signal() == Signal::Errors || !is_down(to));
         let first = Vec::from_iter(on_trial.take((LARGEST_TRIAL / size) as usize));
         let least = if self.symptom.calls.mostly_fail() { LEAST_SAMPLE } else { 0.0 };
         let outside = (least / field.rate).clamp(FAR_SAMPLE, SAMPLE);

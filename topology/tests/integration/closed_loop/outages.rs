@@ -207,3 +207,15 @@ fn shares_settle_when_the_last_zone_fails_after_the_others() {
         Ok(())
     });
 }
+
+#[test]
+fn a_slow_failover_sends_few_calls_to_zones_that_fail_them_all() {
+    each_seed(|seed| {
+        let mut run = warm(seed);
+        run.world.zones[..2].iter_mut().for_each(|zone| zone.fault = failing(1.0));
+        run.run(20.0).world.zones[2..].iter_mut().for_each(|zone| zone.fault = SLOW);
+        let later = run.run(10.0).log.iter().skip((50.0 / DT) as usize);
+        expect!(run, later.map(|it| it.shares[0] + it.shares[1]).fold(0.0, f64::max), <= 0.03);
+        Ok(())
+    });
+}
