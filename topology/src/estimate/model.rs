@@ -39,6 +39,9 @@ pub struct Sample {
     /// Whether the client keeps calling a bad endpoint, unless a policy sets outlier detection.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub never_ejects: bool,
+    /// Whether the client has not accepted its current plan, so that its calls need not follow the shares.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub outdated: bool,
     /// The time that the report covers.
     pub interval: Duration,
     /// Calls started.

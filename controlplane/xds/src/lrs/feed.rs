@@ -324,6 +324,7 @@ impl Caller {
         if let Some(tallies) = &mut input.tallies {
             counted.own.iter().for_each(|calls| tally::add(tallies, calls));
         }
+        let outdated = self.feed.subscribers.is_behind(self.client);
         for calls in counted.calls.into_iter().filter(|calls| calls.interval <= MAX_SAMPLE_INTERVAL) {
             let own = input.waiting_by_identity.entry(self.identity.hash).or_default();
             if input.waiting >= MAX_WAITING || *own >= MAX_WAITING_OF_ONE {
@@ -354,6 +355,7 @@ impl Caller {
                 (sample.issued, sample.succeeded, sample.failed) = (report.issued, report.succeeded, report.failed);
                 sample.in_progress = *calls.open_if_warm.get(destination).unwrap_or(&report.in_progress);
                 (sample.utilization, sample.never_ejects) = (utilization(report), self.never_ejects);
+                sample.outdated = outdated;
                 batch.push(destination, sample);
                 *own += 1;
                 input.waiting += 1;

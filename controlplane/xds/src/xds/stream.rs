@@ -23,6 +23,7 @@ use super::inbox::{Heard, Inbox, Routing};
 use super::membership::{Joined, Membership};
 use super::open::OpenStream;
 use super::protocol::holding::Holding;
+use super::protocol::holding::SyncState;
 use super::protocol::{Changes, Meaning, Response, Stream as Protocol};
 use super::server::Shared;
 use super::wire::Wire;
@@ -36,7 +37,7 @@ use crate::xds_common::budget::{Account, Charge};
 use crate::xds_common::locality::{NodeLocality, source_of};
 use crate::xds_common::misuse::ANONYMOUS;
 use crate::xds_common::principal::{Principal, namespace_of};
-use crate::xds_common::subscribers::{ClientId, Subscribed};
+use crate::xds_common::subscribers::{Behind, ClientId, Subscribed};
 use crate::xds_common::{NAMESPACE, metadata};
 
 /// Changes within this interval after a response are batched and sent when it ends.
@@ -92,6 +93,8 @@ type Watched = (Watch, Option<Subscribed>);
 struct State<V: Wire> {
     shared: Arc<Shared>,
     registered: Registered,
+    /// Present while the client has not accepted its current endpoints.
+    behind: Option<Behind>,
     connected: Instant,
     statuses: TypeStatuses,
     only: Option<Kind>,
@@ -185,6 +188,7 @@ impl<V: Wire> ClientStream<V> {
         let mut state = State {
             shared: shared.clone(),
             registered: shared.clients.enter(open),
+            behind: None,
             connected: Instant::now(),
             statuses: TypeStatuses::default(),
             only: self.only,
@@ -549,7 +553,13 @@ impl<V: Wire> State<V> {
 
     /// Records the status of `kind`'s subscription at `now`, and logs a new NACK.
     fn note(&mut self, kind: Kind, now: Instant) {
-        if self.statuses.note(kind, self.protocol.standing(kind), now) {
+        let standing = self.protocol.standing(kind);
+        if kind == Kind::Eds {
+            let is_behind = matches!(standing.state(), SyncState::Stale | SyncState::Nacked);
+            let mark = || self.shared.subscribers.mark_behind(self.client);
+            self.behind = is_behind.then(|| self.behind.take().unwrap_or_else(mark));
+        }
+        if self.statuses.note(kind, standing, now) {
             self.registered.set_nacks(self.statuses.nacks());
             if let Some(reason) = self.statuses.nack_to_log(kind, now) {
                 warn!(node = self.identity.node, %kind, %reason, "xDS client NACKed a response");

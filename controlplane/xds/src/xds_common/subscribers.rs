@@ -1,5 +1,6 @@
 //! The endpoint assignments that each client subscribes to. xDS streams write them, and load report streams read them.
 
+use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
@@ -30,6 +31,8 @@ type Ended = BTreeMap<Arc<str>, Arc<str>>;
 struct State {
     changes: u64,
     clients: HashMap<ClientId, Names>,
+    /// How many streams of a client have not accepted the endpoints that they were last sent.
+    behind: HashMap<ClientId, usize>,
     /// While they are recorded, the names that lost a subscriber, each with the `node.id` of one.
     ended: Option<Ended>,
 }
@@ -51,7 +54,23 @@ pub(crate) struct Subscribed {
     name: Arc<str>,
 }
 
+/// Marks a client as not having its current endpoints, until this is dropped.
+#[derive(Debug)]
+pub(crate) struct Behind {
+    subscribers: Arc<Subscribers>,
+    client: ClientId,
+}
+
 impl Subscribers {
+    pub(crate) fn mark_behind(self: &Arc<Self>, client: ClientId) -> Behind {
+        *self.0.lock().behind.entry(client).or_default() += 1;
+        Behind { subscribers: self.clone(), client }
+    }
+
+    pub(crate) fn is_behind(&self, client: ClientId) -> bool {
+        self.0.lock().behind.contains_key(&client)
+    }
+
     pub(crate) fn add(self: &Arc<Self>, client: ClientId, node: &str, name: Arc<str>) -> Subscribed {
         let State { changes, clients, .. } = &mut *self.0.lock();
         let names = clients.entry(client).or_insert_with(|| Names { node: node.into(), ..Names::default() });
@@ -86,9 +105,20 @@ impl Subscribers {
     }
 }
 
+impl Drop for Behind {
+    fn drop(&mut self) {
+        if let Entry::Occupied(mut streams) = self.subscribers.0.lock().behind.entry(self.client) {
+            *streams.get_mut() -= 1;
+            if *streams.get() == 0 {
+                streams.remove();
+            }
+        }
+    }
+}
+
 impl Drop for Subscribed {
     fn drop(&mut self) {
-        let State { changes, clients, ended } = &mut *self.subscribers.0.lock();
+        let State { changes, clients, ended, .. } = &mut *self.subscribers.0.lock();
         let Some(names) = clients.get_mut(&self.client) else { return };
         let Some(streams) = names.streams.get_mut(&self.name) else { return };
         *streams -= 1;

@@ -220,7 +220,7 @@ impl Paths {
         let usual_latency = (usual.succeeded() >= SUSPICION).then(|| usual.duration());
         // The Rust client has a hold-down of its own, and calls that are routed by key need not follow the shares.
         let has_one_plan = scope.context.modes.degraded == Mode::Enforce && !scope.source.mixed;
-        let follows = |it: &&Sample| it.kind != ClientKind::Portolan && has_one_plan;
+        let follows = |it: &&Sample| it.kind != ClientKind::Portolan && !it.outdated && has_one_plan;
         let reports = self.paths.values().flat_map(|path| &path.pending);
         let issued: f64 = reports.filter(follows).map(|sample| sample.issued as f64).sum();
         for (to, path) in self.paths.iter_mut() {
