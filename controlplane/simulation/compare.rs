@@ -112,10 +112,6 @@ impl Run {
             // `explain` is a second old when it is compared, so the two may differ for as long as a ramp lasts.
             self.eventually(Invariant::Explain, 150, |run| {
                 let Some(explained) = run.explain(&client, &client.call.service)? else { return Ok(None) };
-                // A stale source still has a route that was deleted.
-                if client.call.name == Name::Ingress && !list(&explained["rules"]).is_empty() {
-                    return Ok(None);
-                }
                 let mut shares = Shares::new();
                 for (share, plan) in plans(&explained) {
                     for entry in list(&plan["priorities"][0]).iter().filter(|entry| entry["unhealthy"] != true) {
