@@ -237,9 +237,10 @@ impl Shift {
         free.filter(move |to| (may_leave || field.scope.is_in_region(to)) && is_near(to))
     }
 
-    /// The candidates that have calls.
+    /// The candidates that have calls. A narrower plan may send them to standbys.
     fn receivers(&self, field: &Field<'_>) -> Vec<Locality> {
-        self.candidates(field).filter(|to| field.paths[*to].share > 0.0).cloned().collect()
+        let has_calls = |path: &Path| path.share > 0.0 || (field.scope.source.mixed && path.run.issued > 0.0);
+        self.candidates(field).filter(|to| has_calls(&field.paths[*to])).cloned().collect()
     }
 
     /// The error ratio that moving a call spares it.

@@ -15,7 +15,7 @@ use crate::estimate::scope::Scope;
 use crate::estimate::shift::{End, Field, Shift, is_partial};
 use crate::feedback::Mode;
 use crate::names::Locality;
-use crate::plan::{Reason, Route, Tier};
+use crate::plan::{PlannedLocality, Reason, Route, Tier};
 
 /// How long clients get to eject a bad endpoint.
 const EJECTION: Duration = Duration::from_secs(20);
@@ -67,8 +67,8 @@ impl Paths {
         allowed.map(|planned| planned.locality.clone()).collect()
     }
 
-    /// Whether nearly every call fails in each locality of the source's region that may take calls. If it has none, its
-    /// failover targets stand in.
+    /// Whether nearly every call fails in each locality of the source's region that may take more calls, which a drained one
+    /// may not. If it has none, its failover targets stand in.
     pub(super) fn is_region_failing(&self, scope: &Scope<'_>) -> bool {
         let fails = |to: &Locality| {
             let avoided = self.paths.get(to).and_then(|path| Some(path.avoided.as_ref()?.evidence));
@@ -76,8 +76,10 @@ impl Paths {
             let suspect = self.paths.get(to).and_then(|path| Some(path.suspect?.symptom.comparison.evidence()));
             avoided.or_else(shift).into_iter().chain(suspect).any(Evidence::is_outage)
         };
-        let is_near = |to: &Locality| scope.planned(to).is_some_and(|it| it.tier != Tier::Distant);
-        let near = self.allowed(scope).into_iter().filter(is_near);
+        let counts = |it: &PlannedLocality| {
+            it.tier != Tier::Distant && (fails(&it.locality) || !matches!(it.because, Reason::Drained { .. }))
+        };
+        let near = self.allowed(scope).into_iter().filter(|to| scope.planned(to).is_some_and(counts));
         let (region, targets): (Vec<_>, Vec<_>) = near.partition(|to| scope.is_in_region(to));
         let nearest = if region.is_empty() { targets } else { region };
         nearest.iter().all(fails) && self.paths.iter().any(|(to, _)| fails(to))

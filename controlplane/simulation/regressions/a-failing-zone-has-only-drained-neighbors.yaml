@@ -1,4 +1,4 @@
-# CallsSucceed: a zone fails every call in a partly drained region without failover targets. Its working neighbor gets no more calls.
+# A zone fails every call in a partly drained region without failover targets. Its neighbor works, but may take no more calls.
 seed: 353371
 clusters:
   - {"region":0,"replicas":1,"voter":true,"network":0}
