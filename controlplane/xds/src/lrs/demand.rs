@@ -191,12 +191,14 @@ impl Series {
         if now < self.held_until && rate < self.average {
             return;
         }
-        let step = (STEP * self.average).max(NOISE * self.average.max(1.0).sqrt());
-        self.low_since = (rate < self.average - step).then(|| self.low_since.unwrap_or(now));
+        let (step, noise) = (STEP * self.average, NOISE * self.average.max(1.0).sqrt());
+        // A step down is counted over all of the time that it must last.
+        let is_low = rate < self.average - step.max(noise / FALL_AFTER.as_secs_f64().sqrt());
+        self.low_since = is_low.then(|| self.low_since.unwrap_or(now));
         if self.low_since.is_some_and(|since| now < since + FALL_AFTER) {
             return;
         }
-        if rate < self.average - step || rate > self.average + step.max(NOISE * self.average.max(1.0).sqrt() + TAIL) {
+        if is_low || rate > self.average + step.max(noise + TAIL) {
             (self.average, self.stepped, self.low_since) = (rate, now, None);
             return;
         }
@@ -293,6 +295,12 @@ mod tests {
     fn a_short_gap_changes_nothing_and_a_long_one_ends_it() {
         let demand = follow(0.0, [vec![500.0; 30], vec![0.0; 2], vec![500.0; 8], vec![0.0; 4]].concat());
         assert_eq!(demand, [vec![500.0; 43], vec![0.0]].concat());
+    }
+
+    #[test]
+    fn a_step_down_that_one_report_cannot_show_is_followed_once_it_has_lasted() {
+        let demand = follow(0.0, [vec![100.0; 30], vec![65.0; 4]].concat());
+        assert_eq!(demand[30..], [100.0, 100.0, 100.0, 65.0]);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-# WhatIf: the prediction is 6 points off in a zone that calls a Pod's name, and a route whose canary is missing.
+# A route rejects 40% of the calls to one name, just before a prediction.
 seed: 353031
 clusters:
   - {"region":0,"replicas":1,"voter":true,"network":0}
