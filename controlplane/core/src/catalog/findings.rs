@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::call::names::{CalledName, NameRate, ZoneRates};
 use super::core::PlanKey;
 use super::inputs::Inputs;
+use super::planner::BySource;
 use super::served::NameScope;
 use crate::overrides::Active;
 
@@ -114,7 +115,7 @@ impl AllFindings {
     }
 
     /// The held demand of the service's other ports, by scope and source. It puts no load on the pods of `key`.
-    pub(super) fn stranded(&self, inputs: &Inputs, key: &PlanKey) -> BTreeMap<(NameScope, Locality), f64> {
+    pub(super) fn stranded(&self, inputs: &Inputs, key: &PlanKey) -> BySource {
         let mut rates = BTreeMap::new();
         for (cluster, findings) in self.current(inputs, &key.service) {
             for (zone, name, rate) in findings.stranded.iter().filter(|it| it.1.port.is_some_and(|it| it != key.port)) {

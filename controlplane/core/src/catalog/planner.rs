@@ -48,6 +48,26 @@ pub struct Basis {
     pub stay_within: Option<String>,
 }
 
+pub(super) type BySource = BTreeMap<(NameScope, Locality), f64>;
+
+/// Takes the calls that are `stranded` on other ports out of the demand for the federated and the cluster-local name. They
+/// replace those that were left out before.
+pub(super) fn leave_out(
+    stranded: &BySource,
+    [federated, local]: [&mut BTreeMap<Locality, f64>; 2],
+    counted: &mut BySource,
+) {
+    for (key @ (scope, source), stranded) in stranded {
+        let demand = if *scope == NameScope::Cluster { &mut *local } else { &mut *federated };
+        if let Some(rate) = demand.get_mut(source).filter(|rate| **rate > 0.0) {
+            let fraction = counted.entry(key.clone()).or_insert(1.0);
+            let whole = *rate / *fraction;
+            *fraction = (1.0 - stranded / whole).max(0.0);
+            *rate = whole * *fraction;
+        }
+    }
+}
+
 /// The planner's inputs. Without duplicate addresses, they are the same for all clients of one cluster.
 #[derive(Clone)]
 pub(super) struct Prepared {
@@ -57,7 +77,7 @@ pub(super) struct Prepared {
     /// The demand for the cluster-local name, by source, unless it is in the view.
     pub(super) local_demand: BTreeMap<Locality, f64>,
     /// The fraction of a source's demand that counts, where the rest calls another port and finds no endpoint.
-    pub(super) counted: BTreeMap<(NameScope, Locality), f64>,
+    pub(super) counted: BySource,
     pub(super) duplicates: Vec<Duplicate>,
     /// The time until the next warm-up step changes these inputs.
     pub(super) changes_in: Option<Duration>,
@@ -218,15 +238,8 @@ impl Planner {
         policy.modes = services().fold(modes, |modes, service| overrides.modes(service, modes));
         let feedback = self.findings.feedback(&self.inputs, key, policy.modes);
         let mut local_demand = self.findings.local_demand(&self.inputs, &key.service);
-        let mut counted = BTreeMap::new();
-        for ((scope, source), stranded) in self.findings.stranded(&self.inputs, key) {
-            let demand = if scope == NameScope::Cluster { &mut local_demand } else { &mut assembled.view.demand };
-            if let Some(rate) = demand.get_mut(&source).filter(|rate| **rate > 0.0) {
-                let fraction = (1.0 - stranded / *rate).max(0.0);
-                *rate *= fraction;
-                counted.insert((scope, source), fraction);
-            }
-        }
+        let (mut counted, stranded) = (BySource::new(), self.findings.stranded(&self.inputs, key));
+        leave_out(&stranded, [&mut assembled.view.demand, &mut local_demand], &mut counted);
         if key.scope == NameScope::Cluster {
             // The plans of the federated name leave room for these calls, so only they count here.
             assembled.view.demand = std::mem::take(&mut local_demand);

@@ -134,7 +134,7 @@ fn predict(
         return Err(Error::Invalid(format!("the topology has no cluster `{own}`; ask a cluster that it lists")));
     };
     let legs = Legs::new(&present, &client, &question.services, now);
-    mix::add_unreported(&mut present, &legs, &client);
+    mix::add_unreported(&mut present, &legs, &client, now);
     let mut future = present.clone();
     if let Some(policy) = &question.policy {
         future.replace_policy(Some(policy.clone()));

@@ -22,8 +22,8 @@ pub(in crate::catalog) struct Legs {
     by_backend: BTreeMap<ServiceId, BTreeSet<Leg>>,
     /// By stable leg, the legs that follow it.
     canaries: BTreeMap<Leg, BTreeSet<Leg>>,
-    /// By stable leg, its canaries without endpoints, each with the fewest calls that a rule gives it for one stable call.
-    stranded: BTreeMap<Leg, BTreeMap<Leg, f64>>,
+    /// By stable leg, the canaries of its first rule, each with the fewest calls that a rule gives it for one stable call.
+    ratios: BTreeMap<Leg, BTreeMap<Leg, f64>>,
 }
 
 impl Legs {
@@ -40,7 +40,7 @@ impl Legs {
                 let query = federated(id, number, client);
                 let Served::Present(service) = core.preview(&query.clone().into(), now) else { continue };
                 let parts = call::resolve(&query, &service, backends, &mut |call| core.preview(call, now));
-                legs.note_stranded(&parts);
+                legs.note_ratios(&parts);
                 for leg in parts.into_iter().filter_map(|part| part.leg) {
                     if let Some(stable) = leg.stable() {
                         legs.canaries.entry(stable).or_default().insert(leg.clone());
@@ -52,22 +52,21 @@ impl Legs {
         legs
     }
 
-    fn note_stranded(&mut self, rule: &[Part]) {
+    fn note_ratios(&mut self, rule: &[Part]) {
         let weight =
             |leg| rule.iter().filter(|it| it.leg.as_ref() == Some(leg)).map(|it| f64::from(it.weight)).sum::<f64>();
-        let unusable = rule.iter().filter(|it| matches!(&it.served, Served::Present(served) if !served.is_usable()));
         for stable in rule.iter().filter(|it| it.weight > 0).flat_map(|it| &it.leg) {
-            let canaries = unusable.clone().flat_map(|it| &it.leg).filter(|it| it.stable().as_ref() == Some(stable));
+            let canaries = rule.iter().flat_map(|it| &it.leg).filter(|it| it.stable().as_ref() == Some(stable));
             let ratios = BTreeMap::from_iter(canaries.map(|it| (it.clone(), weight(it) / weight(stable))));
-            for (canary, least) in self.stranded.entry(stable.clone()).or_insert_with(|| ratios.clone()) {
+            for (canary, least) in self.ratios.entry(stable.clone()).or_insert_with(|| ratios.clone()) {
                 *least = ratios.get(canary).map_or(0.0, |ratio| ratio.min(*least));
             }
         }
     }
 
-    /// The canaries without endpoints, each with its calls for one call to its stable backend.
-    pub(in crate::catalog) fn stranded_canaries(&self) -> impl Iterator<Item = (Leg, f64)> {
-        let all = self.stranded.values().flatten();
+    /// The canaries, each with its calls for one call to its stable backend.
+    pub(in crate::catalog) fn canary_ratios(&self) -> impl Iterator<Item = (Leg, f64)> {
+        let all = self.ratios.values().flatten();
         all.flat_map(|(leg, ratio)| [false, true].map(|is_unmatched| (Leg { is_unmatched, ..leg.clone() }, *ratio)))
     }
 
@@ -87,7 +86,9 @@ impl Legs {
         // Held demand keeps its name, although another backend of the route may have become the stable one.
         let dialed = |leg: &Leg| leg.routed.as_ref().map(|it| it.dialed.clone());
         let mut present = self.by_backend.get(id).into_iter().flatten();
-        let is_known = present.clone().any(|it| *it == leg)
+        // The calls to a cluster-local name follow no stable backend.
+        let is_known = name.scope == NameScope::Cluster
+            || present.clone().any(|it| *it == leg)
             || (leg.stable().is_none() && !present.any(|it| it.stable().is_some() && dialed(it) == dialed(&leg)));
         is_known.then_some(Leg { is_unmatched: name.is_unmatched, ..leg })
     }

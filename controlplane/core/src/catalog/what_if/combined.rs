@@ -12,6 +12,7 @@ use super::cases::Change;
 use super::mix::Mix;
 use super::model::{Outcome, ServicePrediction};
 use super::service::{Calls, Evaluation, Placement, Service};
+use crate::catalog::planner::BySource;
 
 /// For a service and its canaries. The legs of a missing one are unknown.
 pub(super) type Mixes<'a> = BTreeMap<ServiceId, Mix<'a>>;
@@ -38,7 +39,7 @@ impl<'a> Combined<'a> {
     /// `legs`: each under the present policy and topology, and under the future ones.
     pub(super) fn new(legs: Vec<(Service<'a>, Service<'a>)>, assumed: usize, mixes: Mixes<'a>) -> Self {
         let (mut present, future): (Vec<_>, Vec<_>) = legs.into_iter().unzip();
-        let placed = present.iter_mut().map(|service| service.place(&Change::default(), None)).collect();
+        let placed = present.iter_mut().map(|it| it.place(&Change::default(), &BySource::new(), None)).collect();
         let mut combined = Self { future, mixes, assumed, placed, before: Vec::new() };
         combined.before = combined.candidates(&present, &combined.placed, &Change::default());
         combined
@@ -47,7 +48,14 @@ impl<'a> Combined<'a> {
     /// `None` if there is no leg.
     pub(super) fn predict(&mut self, change: &Change, with_flows: bool) -> Option<ServicePrediction> {
         let legs = self.future.iter_mut().zip(&self.placed);
-        let placed = Vec::from_iter(legs.map(|(service, before)| service.place(change, Some(before))));
+        let mut placed = Vec::from_iter(legs.map(|(it, before)| it.place(change, &BySource::new(), Some(before))));
+        // Calls that find no endpoint leave their room to those of the other ports.
+        for at in 0..placed.len() {
+            let stranded = self.stranded_beside(&self.future[at], &placed);
+            if !stranded.is_empty() && self.future[at].has_capacity() {
+                placed[at] = self.future[at].place(change, &stranded, Some(&self.placed[at]));
+            }
+        }
         let all = self.candidates(&self.future, &placed, change).into_iter().zip(&self.before).enumerate();
         let mut lost_idle_port = None;
         let ranked = all.map(|(at, (mut after, before))| {
@@ -85,19 +93,32 @@ impl<'a> Combined<'a> {
         legs.iter().enumerate().map(candidate).collect()
     }
 
+    /// The calls that are known to dial another port than those of `service`, and that find no endpoint as `placed`.
+    fn stranded_beside(&self, service: &Service<'_>, placed: &[Placement]) -> BySource {
+        let mut stranded = BySource::new();
+        for (other, placed) in self.future.iter().zip(placed).filter(|(other, _)| other.port != service.port) {
+            for calls in placed.calls.iter().filter(|it| it.destination.is_none()) {
+                let rate = self.part(other, calls, false) * calls.rate;
+                *stranded.entry((calls.scope, calls.source.clone())).or_default() += rate;
+            }
+        }
+        stranded.retain(|_, rate| *rate > 0.0);
+        stranded
+    }
+
+    /// The fraction of these `calls` that takes the leg of `service`.
+    fn part(&self, service: &Service<'_>, calls: &Calls, takes_unknown: bool) -> f64 {
+        let (leg, unknown) = (calls.canary.map_or(&service.leg, |index| &service.canaries[index]), Mix::default());
+        let part = |of| self.mixes.get(&leg.query.service).unwrap_or(&unknown).part(of, calls.scope, &calls.source);
+        part(Some(leg)) + if takes_unknown { part(None) } else { 0.0 }
+    }
+
     /// The calls that take the leg of `service`.
     fn calls(&self, service: &Service<'_>, placed: &Placement, takes_unknown: bool, change: &Change) -> Vec<Calls> {
-        let unknown = Mix::default();
-        let mix = |id| self.mixes.get(id).unwrap_or(&unknown);
-        let weighted = placed.calls.iter().map(|calls| {
-            let leg = calls.canary.map_or(&service.leg, |index| &service.canaries[index]);
-            let part = |of| mix(&leg.query.service).part(of, calls.scope, &calls.source);
-            let part = part(Some(leg)) + if takes_unknown { part(None) } else { 0.0 };
-            Calls { rate: part * calls.rate, ..calls.clone() }
-        });
-        let pods = mix(&service.leg.query.service).pods.iter();
+        let weighted = |it: &Calls| Calls { rate: self.part(service, it, takes_unknown) * it.rate, ..it.clone() };
+        let pods = self.mixes.get(&service.leg.query.service).into_iter().flat_map(|mix| &mix.pods);
         let pods = pods.filter(|it| it.leg.as_ref().map_or(takes_unknown, |leg| *leg == service.leg));
         let pods = pods.filter_map(|calls| service.calls_to_pod(calls, placed, change));
-        weighted.chain(pods).filter(|calls| calls.rate > 0.0).collect()
+        placed.calls.iter().map(weighted).chain(pods).filter(|calls| calls.rate > 0.0).collect()
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use portolan_topology::names::{ClusterName, Locality, ServiceId};
 use portolan_topology::view::Liveness;
@@ -9,9 +10,10 @@ use portolan_topology::view::Liveness;
 use crate::catalog::call::Leg;
 use crate::catalog::call::legs::Legs;
 use crate::catalog::call::names::{CalledName, ZoneRates};
-use crate::catalog::model::Inputs;
+use crate::catalog::core::Core;
+use crate::catalog::model::{Inputs, Served};
 use crate::catalog::planner::Planner;
-use crate::catalog::served::{NameScope, PortRef};
+use crate::catalog::served::{NameScope, PortRef, Query};
 
 /// The rates of each name. It has no leg if this cluster cannot plan it, as for a route that only another cluster has.
 type Names<'a> = Vec<(Option<Leg>, &'a ZoneRates)>;
@@ -83,18 +85,26 @@ pub(super) fn assumptions(inputs: &Inputs, not_upgraded: &[ClusterName]) -> impl
 
 /// Adds this cluster's calls to canaries without endpoints, which clients do not report. They follow from the calls to the
 /// stable backend, which takes them over in a failover.
-pub(super) fn add_unreported(planner: &mut Planner, legs: &Legs, client: &Locality) {
-    let inputs = &planner.inputs;
+pub(super) fn add_unreported(planner: &mut Planner, legs: &Legs, client: &Locality, now: Duration) {
+    let (inputs, core) = (&planner.inputs, Core::of(planner.clone()));
+    // A canary may follow its stable backend out of the cluster from one zone, and not from another.
+    let is_stranded = |canary: &Leg, client: &Locality| {
+        let leg = Leg { query: Query { client: client.clone(), ..canary.query.clone() }, ..canary.clone() };
+        let served = leg.served(core.preview(&leg.call(), now), &mut |call| core.preview(call, now));
+        matches!(served, Served::Present(it) if !it.is_usable())
+    };
     let demand = |id: ServiceId| inputs.demand.range((id.clone(), None)..).take_while(move |(key, _)| key.0 == id);
     let mut added: Vec<(Leg, ZoneRates)> = Vec::new();
-    for (canary, ratio) in legs.stranded_canaries().filter(|(it, _)| demand(it.query.service.clone()).count() == 0) {
+    for (canary, ratio) in legs.canary_ratios() {
         let Some(stable) = canary.stable() else { continue };
         let mix = Mix::of(planner, legs, &stable.query.service, client);
         let rates = demand(stable.query.service.clone()).filter_map(|((_, zone), rate)| {
             let source = inputs.topology.locality(&inputs.cluster, zone.as_ref())?;
-            Some((zone.clone(), ratio * rate * mix.part(Some(&stable), NameScope::Federation, &source)))
+            let rate = ratio * rate * mix.part(Some(&stable), NameScope::Federation, &source);
+            let is_reported = inputs.demand.contains_key(&(canary.query.service.clone(), zone.clone()));
+            (rate > 0.0 && !is_reported && is_stranded(&canary, &source)).then(|| (zone.clone(), rate))
         });
-        added.push((canary, rates.filter(|(_, rate)| *rate > 0.0).collect()));
+        added.push((canary.clone(), rates.collect()));
     }
     for (Leg { query, routed, is_unmatched, .. }, rates) in added.into_iter().filter(|(_, rates)| !rates.is_empty()) {
         let PortRef::Number(port) = query.port else { continue };

@@ -22,7 +22,7 @@ use crate::catalog::assemble::Waiting;
 use crate::catalog::call::legs::Legs;
 use crate::catalog::call::{Leg, follow};
 use crate::catalog::core::Key;
-use crate::catalog::planner::{Planner, Prepared};
+use crate::catalog::planner::{BySource, Planner, Prepared, leave_out};
 use crate::catalog::served::NameScope;
 use crate::overrides::Active;
 
@@ -142,12 +142,20 @@ impl<'a> Service<'a> {
         })
     }
 
-    /// Solves the service as it would be after `change`. `before` is `None` for the present state.
-    pub(super) fn place(&mut self, change: &Change, before: Option<&Placement>) -> Placement {
-        let Prepared { assembled, local_demand, policy, .. } = &self.prepared;
-        let saved = (assembled.view.clone(), local_demand.clone(), policy.drains.clone());
+    /// Whether the demand affects its plans.
+    pub(super) fn has_capacity(&self) -> bool {
+        !self.capacities.is_empty()
+    }
+
+    /// Solves the service as it would be after `change`, with calls `stranded` on its other ports. `before` is `None` for the
+    /// present state.
+    pub(super) fn place(&mut self, change: &Change, stranded: &BySource, before: Option<&Placement>) -> Placement {
+        let Prepared { assembled, local_demand, policy, counted, .. } = &self.prepared;
+        let saved = (assembled.view.clone(), local_demand.clone(), policy.drains.clone(), counted.clone());
         let partners = self.partners.clone();
         self.apply(change);
+        let Prepared { assembled, local_demand, counted, .. } = &mut self.prepared;
+        leave_out(stranded, [&mut assembled.view.demand, local_demand], counted);
         let view = &self.prepared.assembled.view;
         let ready = Vec::from_iter(view.localities.iter().map(|(at, state)| {
             (at.clone(), if view.liveness_of(&at.cluster) == Liveness::Failed { 0 } else { state.endpoints.ready })
@@ -161,7 +169,8 @@ impl<'a> Service<'a> {
             it.rate /= counted.get(&(it.scope, it.source.clone())).filter(|it| **it > 0.0).unwrap_or(&1.0);
         }
         self.partners = partners;
-        (self.prepared.assembled.view, self.prepared.local_demand, self.prepared.policy.drains) = saved;
+        let prepared = &mut self.prepared;
+        (prepared.assembled.view, prepared.local_demand, prepared.policy.drains, prepared.counted) = saved;
         let idle_outcome = if is_idle { self.idle_outcome(&clients, before, change) } else { Outcome::Ok };
         Placement { calls, ready, clients, idle_outcome }
     }

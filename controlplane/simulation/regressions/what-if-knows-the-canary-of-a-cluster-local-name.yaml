@@ -1,4 +1,4 @@
-# WhatIf: the prediction spreads 5% of a routed `cluster.local` name's calls over the region, but they stay in their zone.
+# The canary of a `cluster.local` name has the policy of the dialed port.
 seed: 354562
 clusters:
   - {"region":0,"replicas":1,"voter":true,"network":0}

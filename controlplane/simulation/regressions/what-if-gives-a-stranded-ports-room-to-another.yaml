@@ -1,4 +1,4 @@
-# WhatIf: the prediction is 4 points off behind hand-written gateways, when only another port has a capacity.
+# After a loss, one port has no endpoints. Its calls no longer count against the capacity of the other.
 seed: 354115
 clusters:
   - {"region":0,"replicas":1,"voter":true,"network":0,"hand_written":true}
