@@ -56,7 +56,7 @@ pub(super) struct Path {
     pub(super) limit: Option<f64>,
     /// When its share last rose by a tenth.
     pub(super) gained: Duration,
-    /// Its share when its source last had no limits.
+    /// Its share when no limit last moved calls of its source.
     pub(super) share_without_limits: f64,
     /// The status that was last logged, and when.
     pub(super) logged: Option<Box<(PathStatus, Duration)>>,

@@ -23,7 +23,7 @@ use super::shift::Shift;
 use crate::feedback::{Limit, Mode, Modes};
 use crate::flat_map::FlatMap;
 use crate::names::Locality;
-use crate::plan::PlannedLocality;
+use crate::plan::{PlannedLocality, Reason};
 
 /// The time constant of a source's calls per second.
 const RATE_OVER: Duration = Duration::from_millis(1500);
@@ -174,7 +174,10 @@ impl Paths {
 
     /// Takes over the served shares, and drops the limits that readiness or a change of mode makes obsolete.
     fn follow_plan(&mut self, scope: &Scope<'_>) {
-        let (Modes { unreachable, degraded, outages_only, .. }, has_limits) = (scope.context.modes, self.has_limits());
+        let Modes { unreachable, degraded, outages_only, .. } = scope.context.modes;
+        // A limit on a standby that is not needed moves nothing.
+        let is_spare = |to| scope.planned(to).is_some_and(|it| matches!(it.because, Reason::NearerHasRoom { .. }));
+        let has_limits = self.shift.is_some() || self.paths.iter().any(|(to, it)| it.cap().is_some() && !is_spare(to));
         let is_overrun = || scope.capacities.values().any(|it| it.measured.is_overrun);
         let is_enforced = degraded == Mode::Enforce && (!outages_only || self.has_outage(scope.now) || is_overrun());
         let limits = FlatMap::from_iter(self.limits(scope.context.modes).map(|(to, it)| (to.clone(), it.share())));

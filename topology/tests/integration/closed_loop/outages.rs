@@ -1,5 +1,7 @@
 //! The default mode, which leaves only the paths that are unreachable or fail nearly every call.
 
+use std::time::Duration;
+
 use portolan_topology::estimate::PathState;
 
 use super::each_seed;
@@ -216,6 +218,22 @@ fn a_slow_failover_sends_few_calls_to_zones_that_fail_them_all() {
         run.run(20.0).world.zones[2..].iter_mut().for_each(|zone| zone.fault = SLOW);
         let later = run.run(10.0).log.iter().skip((50.0 / DT) as usize);
         expect!(run, later.map(|it| it.shares[0] + it.shares[1]).fold(0.0, f64::max), <= 0.03);
+        Ok(())
+    });
+}
+
+#[test]
+fn an_outage_of_a_zone_that_is_no_longer_needed_does_not_make_a_partial_fault_move_calls() {
+    each_seed(|seed| {
+        let mut run = Run::new(World::standard(100.0, seed)).for_outages();
+        run.policy.locality.failback.ramp = Duration::from_secs(1);
+        let pods = std::mem::take(&mut run.world.zones[0].pods);
+        run.world.zones[0].ready = 0;
+        run.run(30.0).world.zones[1].fault = failing(1.0);
+        let home = &mut run.run(8.0).world.zones[0];
+        (home.pods, home.ready) = (pods, pods);
+        run.run(8.0).world.zones[0].fault = failing(0.3);
+        expect!(run, run.run(15.0).fraction(46.0..61.0, |calls| calls.by_zone[0]), == 1.0);
         Ok(())
     });
 }
