@@ -163,10 +163,14 @@ impl Caller<'_> {
 
     /// Whether the pods in `to` could take all calls to the service at the default target utilization, if `each` is their limit.
     fn fits(&self, to: Locality, each: Option<f64>) -> bool {
-        let service = &self.client.call.service;
+        self.takes(&self.client.call.service, 1.0, to, each)
+    }
+
+    /// The same for the pods of `backend`, which gets this `share` of the calls.
+    fn takes(&self, backend: &str, share: f64, to: Locality, each: Option<f64>) -> bool {
         let demand: u32 = self.callers().map(|it| it.rate.get()).sum();
-        let pods = self.world.started(service).filter(|pod| pod.locality == to).count() as f64;
-        each.is_none_or(|each| 0.8 * each * pods >= f64::from(demand))
+        let pods = self.world.started(backend).filter(|pod| pod.locality == to).count() as f64;
+        each.is_none_or(|each| 0.8 * each * pods >= share * f64::from(demand))
     }
 
     /// Why Portolan is not expected to move calls to the usable locality `to`, away from where they fail.
@@ -423,7 +427,9 @@ impl Caller<'_> {
             && self.has_room(own)
             && prefers_zone;
         let home: f64 = self.flows().iter().filter(|flow| flow.group.locality == own).map(|flow| flow.share).sum();
-        let is_home = home > 1.0 - TOLERANCE;
+        let canary = route.map_or(0.0, |it| f64::from(it.canary_percent) / 100.0);
+        let canary_fits = self.takes(&canary_of(&call.service), canary, own, self.rules.canary_capacity());
+        let is_home = home > if canary_fits { 1.0 } else { 1.0 - canary } - TOLERANCE;
         report.excuse(Excuse::StartingPods, looks_failed && belongs && !is_home);
         (belongs && !looks_failed).then_some(is_home)
     }

@@ -48,6 +48,11 @@ impl<'a> Rules<'a> {
         self.field("capacity")["requestsPerSecond"].as_f64()
     }
 
+    /// A canary does not inherit the dialed service's capacity, and has its namespace's.
+    pub fn canary_capacity(&self) -> Option<f64> {
+        self.levels[2]["capacity"]["requestsPerSecond"].as_f64()
+    }
+
     pub fn is_restricted(&self) -> bool {
         !self.field("stayWithin").is_null() || !self.field("locality")["allowedRegions"].is_null()
     }
