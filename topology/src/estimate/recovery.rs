@@ -171,7 +171,8 @@ impl Recovery<'_> {
             it.latest(self.scope.now).errors()
                 > if is_unusual { self.scope.service.errors() + 2.0 * ERROR_GAP } else { 0.5 }
         };
-        self.scope.drops() || self.others.values().any(|it| it.share > SAMPLE && fails(it))
+        let is_only_tested = |it: &Path| it.avoided.as_deref().is_some_and(Avoided::is_failing) && !it.is_forced();
+        self.scope.drops() || self.others.values().any(|it| it.share > SAMPLE && !is_only_tested(it) && fails(it))
     }
 
     /// Whether the test of another failing path has just begun.
