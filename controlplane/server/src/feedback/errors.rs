@@ -22,7 +22,7 @@ const EVIDENCE: f64 = 14.0;
 const CONFIRM_SECONDS: u32 = 4;
 /// The time constant of the usual error ratio.
 const USUAL_SECONDS: f64 = 600.0;
-/// A new name is only observed for this long, because its callers reconnect one by one after a restart.
+/// A new name is only observed for this long, unless all calls fail, because its callers reconnect one by one after a restart.
 const LEARN_SECONDS: u32 = 30;
 /// After this long, the risen ratio becomes the usual one, unless most calls fail.
 const ACCEPT_SECONDS: u32 = 3600;
@@ -135,7 +135,7 @@ impl History {
                 let kept = 1.0 - 1.0 / USUAL_SECONDS;
                 let decayed = Calls { succeeded: kept * self.usual.succeeded, failed: kept * self.usual.failed };
                 self.usual = Calls::sum([decayed, expired]);
-                (self.age > LEARN_SECONDS && has_risen(self.usual, recent)).then_some(1)
+                ((self.age > LEARN_SECONDS || recent.succeeded == 0.0) && has_risen(self.usual, recent)).then_some(1)
             }
             Some(_) if recent.ratio() < elevated => None,
             Some(ACCEPT_SECONDS..) if recent.ratio() < 0.5 => {
@@ -197,6 +197,13 @@ mod tests {
         assert_eq!(run(errors, 19, 50, 50), 0);
         assert_eq!(run(errors, 4000, 50, 50), 4000);
         assert_eq!(run(errors, 60, 50, 0), 0);
+    }
+
+    #[test]
+    fn a_new_name_whose_calls_all_begin_to_fail_is_a_rise() {
+        let errors = &mut Errors::default();
+        run(errors, 10, 50, 0);
+        assert!(run(errors, 6, 50, 50) > 0);
     }
 
     #[test]

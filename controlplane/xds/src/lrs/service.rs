@@ -135,7 +135,8 @@ impl LoadReports {
             let topology = &*topology;
             metered.report(request.cluster_stats.iter().flat_map(|stats| {
                 stats.upstream_locality_stats.iter().filter_map(move |it| {
-                    let destination = locality(it.locality.as_ref()?, topology)?;
+                    let served = it.locality.as_ref()?;
+                    let destination = locality(served, topology).or_else(|| unlisted_locality(served))?;
                     // Capped, so that an impossible figure cannot make later calls vanish in rounding.
                     let issued = it.total_issued_requests.min(MAX_RATE as u64);
                     Some((stats.cluster_name.as_str(), destination, issued, it.total_requests_in_progress))
@@ -328,6 +329,12 @@ fn address(stats: &UpstreamEndpointStats) -> Option<SocketAddr> {
 fn locality(proto: &ProtoLocality, topology: &Topology) -> Option<Locality> {
     let zone = if proto.zone.is_empty() { None } else { Some(proto.zone.parse().ok()?) };
     topology.locality(&proto.sub_zone.parse().ok()?, zone.as_ref())
+}
+
+/// The same for a cluster that the topology no longer lists. Streams to it stay open. Our suffixes of a region begin with `~`.
+fn unlisted_locality(proto: &ProtoLocality) -> Option<Locality> {
+    let region = proto.region.split('~').next()?.parse().ok()?;
+    Some(Locality { region, zone: proto.zone.parse().ok(), cluster: proto.sub_zone.parse().ok()? })
 }
 
 #[tonic::async_trait]
