@@ -241,10 +241,14 @@ impl<'a> Planner<'a> {
         let pressure = self.pressure(seen);
         let capped =
             self.limit(seen).is_some_and(|limit| limit != Limit::Unreachable && share > limit.share() - NO_SHARE);
+        // Load that fits nowhere does not explain a share that its limit holds down.
+        let is_held = capped && self.limit(seen).is_some_and(|limit| share < limit.share() + NO_SHARE);
         match self.drain(seen) {
             Some(drain) if self.source.drains => return Reason::Drained { drain },
             Some(drain) => return Reason::DrainedButLast { drain },
-            None if self.allocation.overload || pressure == Pressure::Overload => return Reason::Overload,
+            None if (self.allocation.overload && !is_held) || pressure == Pressure::Overload => {
+                return Reason::Overload;
+            }
             None if capped || (pressure == Pressure::Full && taken.len() > 1) => return self.full(seen),
             None => {}
         }
