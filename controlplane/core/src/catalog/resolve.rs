@@ -4,8 +4,9 @@
 
 use std::time::Duration;
 
+use portolan_federation::model::RemoteList;
 use portolan_topology::names::{ClusterName, ServicePort};
-use portolan_topology::service::Port;
+use portolan_topology::service::{Endpoint, Health, Port};
 use portolan_topology::view::Liveness;
 
 use super::core::PlanKey;
@@ -63,14 +64,22 @@ fn find(inputs: &Inputs, query: &Query) -> Option<u16> {
             let key = |port| (cluster.clone(), ServicePort { service: query.service.clone(), port });
             inputs.remote.lists.range(key(u16::MIN)..=key(u16::MAX))
         });
-        let listed = lists.filter(|(_, list)| list.endpoints.values().any(|all| !all.is_empty()));
-        let ports = listed.map(|((_, port), _)| port.port);
+        let ports = lists.filter(|(_, list)| shows_port(list)).map(|((_, port), _)| port.port);
         match &query.port {
             PortRef::First => ports.min(),
             PortRef::Number(number) => ports.into_iter().find(|port| port == number),
             PortRef::Name(_) => None,
         }
     })
+}
+
+/// Whether `list` shows that its port exists. Removed endpoints that get no calls do not: each replica keeps those for a
+/// while after it has learned of the removal, so replicas would disagree.
+fn shows_port(list: &RemoteList) -> bool {
+    let counts = |zone: &Option<_>, it: &Endpoint| {
+        it.health != Health::NotReady || !list.last_resort.contains(&(zone.clone(), it.address))
+    };
+    list.endpoints.iter().any(|(zone, all)| all.iter().any(|it| counts(zone, it)))
 }
 
 /// The name of `key`'s port in the nearest cluster that has it: the local cluster first, then the others by name.

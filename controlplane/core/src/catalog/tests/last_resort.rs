@@ -87,3 +87,14 @@ fn terminating_endpoints_of_other_clusters_and_networks_take_calls() {
         assert_eq!(world.shown(query("a.shop", "e1/east-a")), [served]);
     }
 }
+
+#[test]
+fn removed_endpoints_keep_their_port_only_if_they_get_calls() {
+    for (endpoint, expected) in [("10.2.0.1:80!", "-"), ("10.2.0.1:80~", "0 w1/west-a 100% 10.2.0.1:80")] {
+        let mut world = World::new();
+        let mut removed = list(zones(&[("w1", &[endpoint])]));
+        removed.last_resort.insert((place("w1/west-a").zone, "10.2.0.1:80".parse().unwrap()));
+        world.list("west-a", "a.shop", removed);
+        assert_eq!(world.shown(query("a.shop", "e1/east-a")), [expected]);
+    }
+}

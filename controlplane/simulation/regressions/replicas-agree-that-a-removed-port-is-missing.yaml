@@ -1,4 +1,4 @@
-# Outages: a restarted replica keeps a removed port's pods as a last resort, so it does not name the ingress route that another replica cannot resolve.
+# Outages: a restarted replica kept a removed port for its last-resort pods, so it did not name the ingress route that another replica could not resolve.
 seed: 359289
 clusters:
   - {"region":0,"replicas":2,"voter":true,"network":0}

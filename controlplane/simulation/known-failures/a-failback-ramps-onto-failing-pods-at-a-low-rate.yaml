@@ -1,4 +1,4 @@
-# CallsSucceed: a failback ramps onto a zone that fails every call, while other paths still have limits. Its 5% stay for over 2 s.
+# CallsSucceed: a failback ramps onto a zone that fails every call. Its first 5% are 2.5 calls a second, too few for a verdict within 2 s.
 seed: 359363
 clusters:
   - {"region":0,"replicas":3,"voter":true,"network":0,"one_zone":true}
