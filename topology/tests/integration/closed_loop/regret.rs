@@ -112,16 +112,23 @@ impl Regret {
 }
 
 fn story(seed: u64) -> String {
+    story_of(seed, &Regret::of(seed), &with_mode(seed, Mode::Enforce).1)
+}
+
+fn story_of_the_default(seed: u64) -> String {
+    story_of(seed, &Regret::of_the_default(seed), &with(seed, Run::for_outages).1)
+}
+
+fn story_of(seed: u64, regret: &Regret, run: &Run) -> String {
     let (world, history) = History::draw(seed);
     let pods = Vec::from_iter(world.zones.iter().map(|zone| zone.pods));
     let callers = Vec::from_iter(world.callers.iter().map(|it| (it.zone, it.retries, it.deadline.min(world.deadline))));
     let (latency, queue, targets, cache) =
         (world.latency, world.queue, !world.topology.failover.is_empty(), world.cache);
     format!(
-        "seed {seed}: {:.4?}\n{history:.2?}\npods {pods:?}, latency {latency:.3}, queue {queue:.1}, cache {cache:.2?}, failover \
+        "seed {seed}: {regret:.4?}\n{history:.2?}\npods {pods:?}, latency {latency:.3}, queue {queue:.1}, cache {cache:.2?}, failover \
          targets {targets}, callers' zones, retries and deadlines {callers:.2?}{}",
-        Regret::of(seed),
-        with_mode(seed, Mode::Enforce).1.story()
+        run.story()
     )
 }
 
@@ -217,6 +224,9 @@ fn regret() {
 
 fn assert_default_does_little_harm(first_seed: u64) {
     let all = for_seeds(|seed| Regret::of_the_default(first_seed + seed));
+    if let [(seed, _)] = all[..] {
+        println!("{}", story_of_the_default(first_seed + seed));
+    }
     let (count, (harmed, long, _)) = (all.len(), figures(all));
     assert!(100 * long.len() <= count, "{long:?}");
     assert!(100 * harmed.len() <= count, "{harmed:?}");
