@@ -58,7 +58,7 @@ pub(crate) const GROUPS: &[(&str, &[Builtin])] = &[
         "scale-down", "scale-up", "zone-warms-up", "uneven-zones", "zone-collapses", "small-failover", "pods-deleted",
         "orca-saturated", "capacity-partly-declared", "users-move", "shared-neighbor", "restart-while-spilling",
         "demand-step", "surge-with-retries", "three-regions-spill", "all-regions-busy", "what-if",
-        "last-zone-collapses", "last-zone-overloaded", "last-zone-unready", "busy-after-outage"
+        "last-zone-collapses", "last-zone-overloaded", "last-zone-unready", "busy-after-outage", "surge-without-room"
     ]),
     ("drain", builtin![
         "drain-region", "drained-late-clients", "drain-under-route", "drain-cluster-local", "drain-open-stream"

@@ -9,13 +9,14 @@ use super::endpoints::Generation;
 use super::model::{Evidence, PathState};
 use super::parameters::*;
 use super::path::{Path, PathMap};
+use super::queue::Queue;
 use super::scope::Scope;
 use super::stored::by_kind;
 use crate::names::Locality;
 use crate::policy::Failback;
 
 /// The bounds of the first step's share, which is sized to collect its sample within a third of the window.
-const FIRST_SHARE: (f64, f64) = (0.005, 0.05);
+pub(super) const FIRST_SHARE: (f64, f64) = (0.005, 0.05);
 /// The same for a slow path. A trickle cannot warm a cache.
 const FIRST_SLOW_SHARE: (f64, f64) = (0.05, 0.15);
 /// The calls that fail each second, or are slow at one time, during the test that confirms a symptom.
@@ -53,12 +54,17 @@ pub(super) struct Avoided {
     /// Whether a share above `floor` has overloaded its destination.
     #[serde(default)]
     pub(super) overloaded: bool,
+    /// Whether its destination has collapsed, so that even the calls that belong there may be dropped.
+    #[serde(default)]
+    pub(super) collapsed: bool,
     /// How many steps have failed since that overload made most calls fail.
     #[serde(default)]
     relapses: u32,
-    /// The calls of all sources to its destination when the last test began.
+    /// The calls of all sources to its destination when the last test began, and when its limit last changed.
     #[serde(default)]
     before: Counts,
+    #[serde(default)]
+    previous: Counts,
     /// The share at which it is being tested. A restart ends the test.
     pub(super) step: Option<f64>,
 }
@@ -66,20 +72,21 @@ pub(super) struct Avoided {
 impl Avoided {
     /// A path that gets nothing. It has been unhealthy `since` a time when it had `share_before`.
     pub(super) fn new(evidence: Evidence, since: Duration, share_before: f64, generation: Generation) -> Self {
-        let ((bad, before), (least, floor), (overloaded, relapses, step)) = Default::default();
         Self {
             evidence,
-            bad,
+            bad: Counts::default(),
             since,
             share_before,
-            least,
-            floor,
+            least: 0.0,
+            floor: 0.0,
             due: since,
             generation,
-            overloaded,
-            relapses,
-            before,
-            step,
+            overloaded: false,
+            collapsed: false,
+            relapses: 0,
+            before: Counts::default(),
+            previous: Counts::default(),
+            step: None,
         }
     }
 
@@ -156,8 +163,12 @@ impl Recovery<'_> {
         self.others.values().filter(|it| it.share > SAMPLE).map(|it| it.history.since(since)).sum()
     }
 
-    /// The lowest error ratio of the other paths in the last three periods. A burst leaves one of them out.
+    /// The lowest error ratio of the other paths in the last three periods. A burst leaves one of them out. Dropped calls
+    /// always fail.
     fn lasting_errors(&self) -> f64 {
+        if self.scope.drops() {
+            return 1.0;
+        }
         let spans = [0, 1, 2, 3].map(|periods| self.others_since(self.scope.now.saturating_sub(LASTING * periods)));
         spans.windows(2).map(|pair| (pair[1] + pair[0].scaled(-1.0)).errors()).fold(1.0, f64::min)
     }
@@ -209,10 +220,24 @@ impl Recovery<'_> {
         })
     }
 
+    /// Whether a lower limit would only make more calls fail: those that it turns away fail anyway, and the destination's
+    /// errors have not risen since its limit last changed. A collapsed one is not held far below a load that it has carried.
+    fn is_relief_futile(&self, path: &Path, avoided: &Avoided) -> bool {
+        let is_steady = |queue: &Queue| {
+            avoided.previous.failed > 0.0
+                && !queue.latest.against(avoided.previous, Signal::Errors).is_worse(HINT)
+                && !queue.latest.fails_altogether()
+                && !queue.grows(path.settled, self.scope.now)
+        };
+        (avoided.overloaded && self.fails_elsewhere() && self.scope.queue(self.to, path).is_some_and(is_steady))
+            || (avoided.collapsed && avoided.step.is_none() && self.scope.has_room(self.to, 0.0))
+    }
+
     fn examine(&self, path: &Path, avoided: &Avoided) -> Option<Finding> {
         let is_unproven = avoided.floor > 0.0 && self.scope.is_unproven(self.to);
         let falls_behind = (avoided.overloaded || is_unproven) && self.scope.falls_behind(self.to, path);
-        if falls_behind || (avoided.overloaded && self.has_new_queue(path, avoided)) {
+        let is_queued = falls_behind || (avoided.overloaded && self.has_new_queue(path, avoided));
+        if is_queued && !self.is_relief_futile(path, avoided) {
             return Some(Finding::Overloaded);
         }
         let ((signal, good, bad), recent) = (self.hypotheses(path, avoided), self.scope.now.saturating_sub(WINDOW));
@@ -247,7 +272,7 @@ impl Recovery<'_> {
             (avoided.evidence, avoided.bad) = (failing.evidence(), path.history.last(PERSISTENT));
         }
         // Trying for more room costs nothing if the calls would fail anyway, unless the destination collapses again.
-        let is_urgent = avoided.overloaded && self.fails_elsewhere();
+        let is_urgent = (avoided.overloaded && self.fails_elsewhere()) || (scope.drops() && !avoided.is_unreachable());
         if is_urgent {
             // More pods or less demand make earlier collapses irrelevant.
             avoided.relapses *= u32::from(!scope.has_room(self.to, 0.0));
@@ -268,6 +293,7 @@ impl Recovery<'_> {
             avoided.overloaded && scope.queue(self.to, path).is_some_and(|it| measured < DRAINING || it.drains(now));
         // A narrower plan may leave out the share of a test.
         let is_unused = scope.source.mixed && path.run.issued == 0.0 && measured >= PATIENCE;
+        let total = scope.capacities.get(self.to).map(|it| it.measured.queue.latest).unwrap_or_default();
         let mut learns = false;
         let is_released = match (avoided.step, found) {
             _ if path.is_unreachable() && (succeeds || !(is_rescued || is_refused)) => true,
@@ -292,8 +318,7 @@ impl Recovery<'_> {
             (None, _) if avoided.is_failing() && self.is_another_tested() && !self.fails_elsewhere() => return false,
             (None, _) if self.is_due(&avoided, is_refused) && !is_draining => {
                 (avoided.step, avoided.due) = (Some(self.next_share(path, &avoided, 0.0)), now);
-                avoided.generation = scope.generation(self.to);
-                avoided.before = scope.capacities.get(self.to).map(|it| it.measured.queue.latest).unwrap_or_default();
+                (avoided.generation, avoided.before) = (scope.generation(self.to), total);
                 path.reach.forget_calls();
                 false
             }
@@ -317,6 +342,7 @@ impl Recovery<'_> {
         if avoided.step.is_some() && avoided.due == now && !avoided.overloaded {
             path.callers.hold_open_calls();
         }
+        avoided.previous = total;
         path.avoided = Some(avoided);
         if is_released {
             path.release(now);
@@ -371,10 +397,17 @@ impl Recovery<'_> {
         if avoided.floor > 0.0 {
             let cautious = (CAUTIOUS_STEP * self.scope.flow(self.to) / rate).max(2.0 * added);
             let room = self.scope.room(self.to, 0.0).map_or(cautious, |room| room / rate);
-            let is_free = self.fails_elsewhere() && avoided.relapses == 0;
-            let cautious = if is_free { cautious.max(room) } else { cautious.min(room) };
+            let cautious = match self.fails_elsewhere() && avoided.relapses == 0 {
+                // No other path could take the calls of a step that is too large.
+                true if self.scope.drops() => room,
+                true => cautious.max(room),
+                false => cautious.min(room),
+            };
             let step = if avoided.overloaded { cautious } else { avoided.floor * (GROWTH - 1.0) };
             return (avoided.floor + step.clamp(FIRST_SHARE.0, LARGEST_STEP)).min(1.0);
+        }
+        if self.scope.drops() {
+            return self.scope.source.plan.dropped().clamp(FIRST_SHARE.1, LARGEST_TRIAL);
         }
         let (signal, good, bad) = self.hypotheses(path, avoided);
         if avoided.is_unconfirmed() {

@@ -123,6 +123,11 @@ impl Scope<'_> {
         self.capacities.get(destination).is_some_and(Capacity::exceeds_best) && self.are_queued(destination, calls)
     }
 
+    /// Whether a failover has overloaded some destination, which is still in trouble.
+    pub(super) fn is_overrun(&self) -> bool {
+        self.capacities.values().any(|it| it.measured.is_overrun)
+    }
+
     /// Whether `destination` has been overloaded before.
     pub(super) fn is_learned(&self, destination: &Locality) -> bool {
         self.capacities.get(destination).is_some_and(Capacity::is_learned)
@@ -177,6 +182,11 @@ impl Scope<'_> {
     /// Whether `destination` has more load than any of the service's destinations has carried.
     pub(super) fn is_beyond_proof(&self, destination: &Locality) -> bool {
         self.proven() > 0.0 && self.load(destination).is_some_and(|(_, load)| load > self.proven())
+    }
+
+    /// The fraction of its load that is proven.
+    pub(super) fn proven_part(&self, destination: &Locality) -> f64 {
+        self.load(destination).map_or(1.0, |(_, load)| (self.proven() / load).min(1.0))
     }
 
     /// Whether it would have clearly less than that, if each source that moves calls `added` so many a second.

@@ -68,6 +68,11 @@ impl Shift {
         self.sampled.keys().any(|to| lead(&origins, &paths[to], self.signal(), now) >= HINT / 2.0)
     }
 
+    /// Whether it has compared every path, and none does better.
+    pub(in crate::estimate) fn is_exhausted(&self, paths: &PathMap, now: Duration) -> bool {
+        self.is_tied() && !self.sampled.values().any(|it| it.on_trial) && !self.has_lead(paths, now)
+    }
+
     /// Whether the origin `to` has lacked the others' errors since the trial began. One step is too short to show that.
     pub(in crate::estimate) fn is_spared(&self, to: &Locality, paths: &PathMap) -> bool {
         let strength = self.symptom.shows_up_to(WORST_GAP, paths[to].history.since(self.trial_began));

@@ -13,13 +13,13 @@ impl Shift {
     /// Evaluates the calls since the shares last changed.
     pub(in crate::estimate) fn advance(&mut self, field: &mut Field<'_>) -> Option<End> {
         let now = field.scope.now;
+        // Paths whose limits have risen may take all of their calls. Origins without a share would look unused.
+        if self.whole() > 0.0 && self.kept(field.paths) == 0.0 {
+            return Some(End::Left);
+        }
         self.follow_plan(field);
         if self.origins.is_empty() {
             return Some(End::Void);
-        }
-        // Paths whose limits have risen may take all of their calls.
-        if self.kept(field.paths) == 0.0 {
-            return Some(End::Left);
         }
         self.renew_ties(field);
         if self.is_tied() == self.candidates(field).next().is_some() {

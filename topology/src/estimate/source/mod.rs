@@ -1,5 +1,6 @@
 //! The paths from one source locality, and the order in which each step evaluates them.
 
+mod overload;
 mod pooled;
 mod shifts;
 mod unreachable;
@@ -94,6 +95,7 @@ impl Paths {
         }
         if self.has_trouble() && scope.context.modes.degraded == Mode::Enforce {
             self.relieve_receivers(scope);
+            self.relieve_collapsed(scope);
             // After a shift, the next one needs the new shares.
             if self.shift.is_some() { self.advance_shift(scope, findings) } else { self.consider_shift(scope) }
         }
@@ -178,8 +180,8 @@ impl Paths {
         // A limit on a standby that is not needed moves nothing.
         let is_spare = |to| scope.planned(to).is_some_and(|it| matches!(it.because, Reason::NearerHasRoom { .. }));
         let has_limits = self.shift.is_some() || self.paths.iter().any(|(to, it)| it.cap().is_some() && !is_spare(to));
-        let is_overrun = || scope.capacities.values().any(|it| it.measured.is_overrun);
-        let is_enforced = degraded == Mode::Enforce && (!outages_only || self.has_outage(scope.now) || is_overrun());
+        let is_enforced =
+            degraded == Mode::Enforce && (!outages_only || self.has_outage(scope.now) || scope.is_overrun());
         let limits = FlatMap::from_iter(self.limits(scope.context.modes).map(|(to, it)| (to.clone(), it.share())));
         self.add(scope.used());
         self.paths.retain(|to, path| {
@@ -269,15 +271,6 @@ impl Paths {
             };
             Some((to, limit))
         })
-    }
-
-    /// Whether the calls above the limit of `path` overload it, and would otherwise have gone to an unreachable one.
-    /// A path that fails only some calls would be better than none. Drops go on when the unreachable one loses its endpoints.
-    fn may_drop(&self, path: &Path) -> bool {
-        let avoided = || self.paths.values().filter_map(|path| path.avoided.as_ref());
-        path.avoided.as_ref().is_some_and(|it| it.overloaded && it.cap() >= path.share_without_limits)
-            && avoided().all(|it| it.overloaded || it.evidence.is_outage())
-            && (self.dropped > 0.0 || avoided().any(|it| it.is_unreachable() && it.share_before > 0.0))
     }
 
     /// The path `to` a destination, unless it is healthy.

@@ -1,4 +1,4 @@
-//! Decides when a source shifts its calls, acts on how a shift ends, and takes calls back from a destination that they overload.
+//! Decides when a source shifts its calls, and acts on how a shift ends.
 
 use std::time::Duration;
 
@@ -85,7 +85,7 @@ impl Paths {
         nearest.iter().all(fails) && self.paths.iter().any(|(to, _)| fails(to))
     }
 
-    fn field<'a>(&'a mut self, scope: &'a Scope<'a>) -> Field<'a> {
+    pub(super) fn field<'a>(&'a mut self, scope: &'a Scope<'a>) -> Field<'a> {
         Field { allowed: self.allowed(scope), rate: self.rate.max(f64::EPSILON), paths: &mut self.paths, scope }
     }
 
@@ -202,41 +202,6 @@ impl Paths {
         };
         self.relapse =
             Some(Box::new(Relapse { symptom: shift.symptom, count, is_cured, queued, is_futile, seen: now }));
-    }
-
-    /// Caps the paths whose destinations queue under the calls that limits have moved there.
-    pub(super) fn relieve_receivers(&mut self, scope: &Scope<'_>) {
-        let (now, mut relieved) = (scope.now, false);
-        for (to, path) in self.paths.iter_mut() {
-            let (displaced, calls) = (path.displaced(), path.latest(now));
-            let shift = self.shift.as_deref();
-            // A trial is no reason for a lasting limit.
-            let is_free = shift.is_none_or(|it| it.origins.contains_key(to) || (!it.involves(to) && it.steps > 0));
-            // Calls that only fled slowness gain nothing in a queue.
-            let fled =
-                shift.is_some_and(|it| it.signal() == Signal::Latency && !it.involves(to)) && path.has_reported(now);
-            let queues = || scope.falls_behind(to, path) || (fled && scope.are_queued(to, calls));
-            // A stall looks the same, but needs no new calls, and soon ends.
-            let is_load = now < path.gained + LASTING || path.suspect.is_some_and(|it| now >= it.since + LASTING);
-            // A path that was left has no effective limit once nothing else can take its calls.
-            let is_left = path.avoided.as_ref().is_some_and(|it| !it.overloaded && !it.is_unreachable());
-            let is_limited = path.cap().is_some() && !(is_left && path.is_forced());
-            if is_free && is_load && displaced > SAMPLE && !is_limited && scope.is_beyond_proof(to) && queues() {
-                let usual = Counts::at(Signal::Latency, scope.latency(), 1.0);
-                let evidence = calls.against(usual, Signal::Latency).evidence();
-                let mut avoided = Avoided::new(evidence, now, path.share, scope.generation(to));
-                // The destination's own callers stay, so the moved calls make up for all of its excess.
-                let excess = scope.excess(to) * scope.flow(to) / self.rate.max(f64::EPSILON);
-                avoided.hold(path.share - excess.clamp(0.25 * displaced, 0.8 * displaced));
-                path.avoid(avoided, scope.hold_down(), now);
-                relieved = true;
-                self.shift.take_if(|shift| shift.origins.contains_key(to));
-            }
-        }
-        if relieved && let Some(mut shift) = self.shift.take() {
-            shift.begin_trial(&mut self.field(scope));
-            self.shift = Some(shift);
-        }
     }
 
     /// Takes a symptom for normal once it has outlasted the baseline's memory. If moving calls does not help, a young baseline

@@ -185,6 +185,28 @@ fn a_zone_that_collapses_under_retries_takes_no_other_with_it() {
     }
 }
 
+#[test]
+fn no_limit_keeps_calls_on_a_dead_zone_beside_one_with_room() {
+    for (seed, cause) in [(840, "calls that hang everywhere"), (6834, "a shift whose first step took all calls")] {
+        let (seconds, ..) = with(seed, Run::for_outages).0.of_nearly_every_call().longest_outage();
+        assert!(seconds <= 15.0, "{seconds} s after {cause}; {}", story_of_the_default(seed));
+    }
+}
+
+#[test]
+fn a_collapse_does_not_outlast_the_failover_that_caused_it() {
+    for seed in [20, 230, 2489, 2542, 2795].map(|seed| IN_ONE_REGION + seed) {
+        assert!(!Regret::of_the_default(seed).is_harmed(), "{}", story_of_the_default(seed));
+    }
+}
+
+#[test]
+fn calls_are_not_dropped_beside_a_zone_that_has_healed() {
+    let seed = IN_ONE_REGION + 1059;
+    let regret = Regret::of_the_default(seed);
+    assert!(!regret.is_harmed() && regret.outage.0 <= 10.0, "{}", story_of_the_default(seed));
+}
+
 /// The own zone heals, and is held below its share while shifts go on among the others.
 #[test]
 fn a_held_path_gets_more_calls_while_the_others_fail() {

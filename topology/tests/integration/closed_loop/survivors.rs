@@ -153,3 +153,67 @@ fn a_zone_that_a_failover_has_overloaded_is_relieved_of_its_own_calls() {
         Ok(())
     });
 }
+
+/// Two busy zones whose callers retry, 20 s after the first began to fail. Once a queue outlasts the deadline, retries keep it full.
+fn with_retries(fault: Fault, seed: u64) -> Run {
+    let mut world = World::new(&[&[3, 3]], &[], seed).with_capacity(50.0);
+    (world.queue, world.deadline, world.lagging) = (1.0, 0.5, true);
+    let mut run = Run::new(world.with_callers(0, 1, 100.0).with_callers(1, 1, 100.0)).for_outages();
+    run.world.callers.iter_mut().for_each(|caller| caller.retries = 2);
+    run.run(40.0).world.zones[0].fault = fault;
+    run.run(20.0);
+    run
+}
+
+#[test]
+fn zones_that_a_failover_has_collapsed_recover_after_the_repair() {
+    for fault in [failing(1.0), DROPPED] {
+        each_seed(|seed| {
+            let mut run = with_retries(fault, seed);
+            expect!(run, run.run(40.0).success(60.0..100.0), >= 0.2);
+            run.world.zones[0].fault = Fault::default();
+            expect!(run, run.run(120.0).success(160.0..220.0), >= 0.95);
+            Ok(())
+        });
+    }
+}
+
+/// Without path health, only the other zone's own calls succeed, which are a third of all.
+#[test]
+fn a_surge_that_fits_nowhere_is_dropped_at_no_cost_to_the_other_zone() {
+    each_seed(|seed| {
+        let mut run = after(Fault::default(), 62.5, 0.01, seed);
+        run.world.callers[0].rate = 300.0;
+        expect!(run, run.run(80.0).success(70.0..125.0), >= 0.65);
+        let neighbor = || run.during(70.0..125.0).iter().map(|it| &it.calls[1]);
+        let (succeeded, started) = neighbor().fold((0, 0), |sum, it| (sum.0 + it.succeeded, sum.1 + it.started));
+        expect!(run, succeeded as f64 / started as f64, >= 0.97);
+        run.world.callers[0].rate = 150.0;
+        expect!(run, run.run(60.0).success(140.0..185.0), >= 0.99);
+        Ok(())
+    });
+}
+
+/// The hung calls look like a queue, but a lower share does not spare any of them.
+#[test]
+fn a_limit_does_not_fall_for_calls_that_hang_at_any_load() {
+    for fault in [failing(1.0), DROPPED] {
+        each_seed(|seed| {
+            let mut run = after(fault, 85.0, 0.01, seed);
+            run.run(35.0).world.zones[1].fault.hung = 0.2;
+            expect!(run, run.run(120.0).fraction(110.0..200.0, |calls| calls.by_zone[1]), >= 0.65);
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn no_call_is_dropped_for_a_fault_that_all_zones_share() {
+    each_seed(|seed| {
+        let mut run = with_retries(Fault::default(), seed);
+        (run.world.everywhere.hung, run.world.queue) = (1.0, 0.1);
+        let sent = run.run(60.0).fraction(60.0..120.0, |calls| calls.by_zone.iter().sum());
+        expect!(run, sent, == 1.0);
+        Ok(())
+    });
+}
