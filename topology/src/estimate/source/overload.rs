@@ -53,7 +53,7 @@ impl Paths {
             return;
         }
         let has_collapsed = |to: &&Locality| {
-            let path = &self.paths[*to];
+            let Some(path) = self.paths.get(*to) else { return false };
             let is_used = path.avoided.as_ref().is_none_or(|it| path.is_forced() && !it.is_unreachable());
             (is_used && path.share > LARGEST_TRIAL / 2.0 && path.is_down(now))
                 && path.suspect.is_some_and(|it| now >= it.since + LASTING)
@@ -61,7 +61,7 @@ impl Paths {
         };
         let allowed = self.allowed(scope);
         let (collapsed, mut others): (Vec<_>, Vec<_>) = allowed.iter().partition(has_collapsed);
-        others.retain(|to| self.paths[*to].avoided.is_none());
+        others.retain(|to| self.paths.get(*to).is_none_or(|it| it.avoided.is_none()));
         if collapsed.is_empty() || !others.iter().all(|to| self.shift.as_ref().is_some_and(|it| it.involves(to))) {
             return;
         }

@@ -207,6 +207,12 @@ fn calls_are_not_dropped_beside_a_zone_that_has_healed() {
     assert!(!regret.is_harmed() && regret.outage.0 <= 10.0, "{}", story_of_the_default(seed));
 }
 
+/// Its standbys are listed only from the next step on.
+#[test]
+fn a_source_loses_its_first_path_while_a_zone_is_overloaded() {
+    assert!(!Regret::of_the_default(3926).is_harmed());
+}
+
 /// The own zone heals, and is held below its share while shifts go on among the others.
 #[test]
 fn a_held_path_gets_more_calls_while_the_others_fail() {
