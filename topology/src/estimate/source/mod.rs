@@ -17,7 +17,7 @@ use super::history::{Baseline, ESTABLISHED};
 use super::model::PathState::{Degraded, Suspect};
 use super::model::{ClientKind, PathStatus, Sample};
 use super::parameters::*;
-use super::path::{Path, PathMap};
+use super::path::PathMap;
 use super::recovery::{Avoided, Recovery};
 use super::scope::Scope;
 use super::shift::Shift;
