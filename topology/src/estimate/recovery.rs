@@ -39,7 +39,7 @@ const STEPS: u32 = 5;
 #[serde(rename_all = "camelCase")]
 pub(super) struct Avoided {
     pub(super) evidence: Evidence,
-    /// The calls that showed it. None, until a test has confirmed slowness or an overload.
+    /// The calls that showed it. None, until a test has confirmed slowness, an overload or a lost connection.
     #[serde(with = "by_kind")]
     pub(super) bad: Counts,
     pub(super) since: Duration,
@@ -286,8 +286,10 @@ impl Recovery<'_> {
         let exceeds_limit = own.succeeded() > (avoided.cap() + LARGEST_TRIAL) * (own.issued + others);
         let is_used = path.is_forced() || (exceeds_limit && !avoided.overloaded);
         let succeeds = is_used && path.has_reported(now) && own.succeeded() > HINT;
-        // A hold-down protects calls that have found a working path.
-        let is_rescued = self.others.values().any(|it| it.displaced() > SAMPLE && !it.is_unreachable());
+        // A hold-down protects calls that have found a working path. After a failed test, answered probes prove nothing.
+        let works =
+            |it: &Path| !it.is_unreachable() && (avoided.bad.failed > 0.0 || !(it.is_forced() || it.is_down(now)));
+        let is_rescued = self.others.values().any(|it| it.displaced() > SAMPLE && works(it));
         let is_refused = avoided.is_unreachable() && !scope.answers(self.to);
         let is_draining =
             avoided.overloaded && scope.queue(self.to, path).is_some_and(|it| measured < DRAINING || it.drains(now));
@@ -360,10 +362,9 @@ impl Recovery<'_> {
         let share = if avoided.step.is_some() { avoided.floor } else { relief.min(avoided.floor * RELIEF) };
         avoided.relapses += u32::from(avoided.overloaded && avoided.step.is_some() && avoided.evidence.errors() > 0.5);
         avoided.hold(if found == Finding::Overloaded { share.max(FIRST_SHARE.0) } else { 0.0 });
-        if avoided.is_unconfirmed() {
+        path.strikes = path.strikes.saturating_add(u32::from(!avoided.is_unconfirmed()));
+        if avoided.is_unconfirmed() || avoided.is_unreachable() {
             avoided.bad = path.run;
-        } else {
-            path.strikes = path.strikes.saturating_add(1);
         }
         // The budget must pay for such a test of each avoided path.
         let cost = if avoided.overloaded || avoided.is_slow() { 0.0 } else { path.run.issued + self.rate * path.share };

@@ -19,7 +19,8 @@ impl Shift {
         }
         self.follow_plan(field);
         if self.origins.is_empty() {
-            return Some(End::Void);
+            // The sampled paths fail as the origins did, and must not get their calls.
+            return Some(if self.evidence().is_outage() { End::Left } else { End::Void });
         }
         self.renew_ties(field);
         if self.is_tied() == self.candidates(field).next().is_some() {

@@ -83,7 +83,9 @@ impl Shift {
         let signal = self.signal();
         // At a lower share, streams look like slower calls.
         for calls in [here, recent].into_iter().filter(|_| self.steps == 0 || signal == Signal::Errors) {
-            if calls.against(self.symptom.calls, signal).strength >= DECISION {
+            // An average with the fault's first moments may fall just short of an outage.
+            let is_total = signal == Signal::Errors && calls.fails_altogether() && !self.evidence().is_outage();
+            if is_total || calls.against(self.symptom.calls, signal).strength >= DECISION {
                 (self.symptom.calls, self.symptom.comparison.level) = (calls, calls.level(signal));
             }
         }

@@ -8,6 +8,9 @@ use crate::estimate::path::Path;
 use crate::estimate::recovery::Avoided;
 use crate::estimate::scope::Scope;
 
+/// A source with fewer calls a second may simply have paused.
+const LEAST_RATE: f64 = 0.1;
+
 impl Paths {
     /// Marks the paths that neither calls nor probes reach, and asks for probes where there are symptoms.
     pub(super) fn check_reach(&mut self, scope: &Scope<'_>, findings: &mut Findings) {
@@ -28,7 +31,10 @@ impl Paths {
                 path.reach.reset_backoff();
             }
             let used = path.share > 0.0;
-            let unused = path.reach.is_idle(now) && (outage || (used && (scope.source.silent || has_lost)));
+            // gRPC reports no call that waits for its first connection, so a failover to a dead path only silences the source.
+            let is_new =
+                self.rate > LEAST_RATE && (path.gained + 2 * REPORTED..path.gained + 2 * LASTING).contains(&now);
+            let unused = path.reach.is_idle(now) && (outage || (used && (scope.source.silent || has_lost || is_new)));
             let usual_errors = || path.history.before(PERSISTENT, Counts::default()).errors().min(0.9);
             let unanswered = unused || (used && path.reach.is_unanswered(usual_errors, now));
             if unanswered && !unreachable(path) && probe.is_some_and(|probe| path.reach.is_refuted_by(&probe, now)) {

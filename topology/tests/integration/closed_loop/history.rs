@@ -41,11 +41,14 @@ pub struct History {
 /// Added to a seed, it draws a service that runs in one region, and so may have nowhere else to send its calls.
 pub const IN_ONE_REGION: u64 = 1_000_000_000;
 
+/// Added to a seed, it draws four to eight outages of zones and regions in quick succession, most of them short.
+pub const FLAPPING: u64 = 2 * IN_ONE_REGION;
+
 /// Two or three regions, whose busiest zone runs at 15 to 80%, or one at 15 to 90%. The first zone has 25 to 2,000 calls a
 /// second. The last two callers are a job and a tenant.
 fn random_world(random: &mut Random, seed: u64) -> World {
     let (zones, size) = (2 + random.below(2), random.magnitude(2.0, 12.0));
-    let (regions, busiest) = if seed < IN_ONE_REGION { (0..2 + random.below(2), 0.8) } else { (0..1, 0.9) };
+    let (regions, busiest) = if seed / IN_ONE_REGION == 1 { (0..1, 0.9) } else { (0..2 + random.below(2), 0.8) };
     let mut pods = || (size * random.between(0.7, 1.4)).round() as u32;
     let pods: Vec<Vec<u32>> = regions.map(|_| (0..zones).map(|_| pods()).collect()).collect();
     let has_targets = random.unit() < 0.85;
@@ -97,6 +100,50 @@ fn random_kind(random: &mut Random, rate: f64) -> Kind {
     }
 }
 
+/// For a world of `count` zones, with `region` of them in each region, and `rate` calls a second in the first.
+fn random_events(random: &mut Random, count: usize, region: usize, rate: f64) -> Vec<Event> {
+    let mut start = random.between(40.0, 60.0);
+    let events = (0..2 + random.below(3)).map(|_| {
+        let kind = random_kind(random, rate);
+        let zones = match random.below(20) {
+            0..7 => 0..1,
+            7..9 => 1..2,
+            9..13 => 0..region,
+            13..16 => region..2 * region,
+            // Something is always ready.
+            _ if matches!(kind, Kind::Unready) => 0..region,
+            _ => 0..count,
+        };
+        let zones = if matches!(kind, Kind::Unready) && zones.start >= region { region..region + 1 } else { zones };
+        let zones = match kind {
+            Kind::Unready if region == count => 0..1,
+            _ if zones.start == count => region - 1..region,
+            _ => zones,
+        };
+        let seconds = start..start + random.magnitude(5.0, 120.0);
+        start = random.between(start, seconds.end + 15.0);
+        Event { kind, zones, seconds }
+    });
+    events.collect()
+}
+
+fn random_outages(random: &mut Random, zones: usize, region: usize) -> Vec<Event> {
+    let (mut start, count) = (random.between(10.0, 60.0), 4 + random.below(5));
+    let outage = |_| {
+        let hung = Fault { hung: 1.0, ..Fault::default() };
+        let kind = [failing(1.0), failing(1.0), DROPPED, DROPPED, hung].map(Kind::Fault).into_iter();
+        let kind = kind.chain([Kind::Unready]).nth(random.below(6)).unwrap();
+        // Nearer zones fail more often, and the last one is always ready.
+        let at = random.below(zones).min(random.below(zones));
+        let hit = if random.unit() < 0.5 { at..at + 1 } else { at - at % region..at - at % region + region };
+        let hit = if matches!(kind, Kind::Unready) { hit.start..hit.end.min(zones - 1) } else { hit };
+        let seconds = start..start + random.magnitude(2.0, 90.0);
+        start += random.magnitude(2.0, 20.0);
+        Event { kind, zones: hit, seconds }
+    };
+    (0..count).map(outage).collect()
+}
+
 impl History {
     /// The same seed gives the same world and history.
     pub fn draw(seed: u64) -> (World, Self) {
@@ -104,29 +151,12 @@ impl History {
         let world = random_world(random, seed);
         let rate = world.callers.iter().filter(|caller| caller.zone == 0).map(|caller| caller.rate).sum();
         let region = world.zones.iter().filter(|zone| zone.region == 0).count();
-        let mut start = random.between(40.0, 60.0);
-        let events = (0..2 + random.below(3)).map(|_| {
-            let kind = random_kind(random, rate);
-            let zones = match random.below(20) {
-                0..7 => 0..1,
-                7..9 => 1..2,
-                9..13 => 0..region,
-                13..16 => region..2 * region,
-                // Something is always ready.
-                _ if matches!(kind, Kind::Unready) => 0..region,
-                _ => 0..world.zones.len(),
-            };
-            let zones = if matches!(kind, Kind::Unready) && zones.start >= region { region..region + 1 } else { zones };
-            let zones = match kind {
-                Kind::Unready if region == world.zones.len() => 0..1,
-                _ if zones.start == world.zones.len() => region - 1..region,
-                _ => zones,
-            };
-            let seconds = start..start + random.magnitude(5.0, 120.0);
-            start = random.between(start, seconds.end + 15.0);
-            Event { kind, zones, seconds }
-        });
-        let (events, rates) = (events.collect(), world.callers.iter().map(|caller| caller.rate).collect());
+        let events = if seed >= FLAPPING {
+            random_outages(random, world.zones.len(), region)
+        } else {
+            random_events(random, world.zones.len(), region, rate)
+        };
+        let rates = world.callers.iter().map(|caller| caller.rate).collect();
         let capacity = world.zones[0].capacity;
         (world, Self { events, rates, capacity })
     }

@@ -9,6 +9,7 @@ mod capacity;
 mod chooser;
 mod false_alarms;
 mod faults;
+mod flapping;
 mod history;
 mod identities;
 mod noisy_faults;

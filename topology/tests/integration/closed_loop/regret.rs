@@ -7,7 +7,7 @@ use portolan_topology::feedback::Mode;
 
 use super::chooser::{choose, spare_room};
 use super::for_seeds;
-use super::history::{History, IN_ONE_REGION};
+use super::history::{FLAPPING, History, IN_ONE_REGION};
 use super::run::Run;
 use super::world::{DT, World};
 
@@ -207,6 +207,13 @@ fn calls_are_not_dropped_beside_a_zone_that_has_healed() {
     assert!(!regret.is_harmed() && regret.outage.0 <= 10.0, "{}", story_of_the_default(seed));
 }
 
+#[test]
+fn an_outage_whose_first_reports_show_fewer_errors_still_lets_calls_leave_the_region() {
+    let seed = FLAPPING + 852;
+    let (seconds, ..) = with(seed, Run::for_outages).0.longest_outage();
+    assert!(seconds <= 10.0, "{seconds} s; {}", story_of_the_default(seed));
+}
+
 /// Its standbys are listed only from the next step on.
 #[test]
 fn a_source_loses_its_first_path_while_a_zone_is_overloaded() {
@@ -269,4 +276,9 @@ fn harm_of_the_default() {
 #[test]
 fn harm_in_one_region() {
     assert_default_does_little_harm(IN_ONE_REGION);
+}
+
+#[test]
+fn harm_when_outages_flap() {
+    assert_default_does_little_harm(FLAPPING);
 }
