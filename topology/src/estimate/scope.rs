@@ -13,7 +13,7 @@ use super::queue::Queue;
 use super::{Context, STEP};
 use crate::flat_map::FlatMap;
 use crate::names::Locality;
-use crate::plan::{Carries, PlannedLocality, TOLERANCE};
+use crate::plan::{Carries, PlannedLocality, Reason, TOLERANCE};
 
 /// The round trip that is assumed between regions that the topology does not link.
 const UNKNOWN_ROUND_TRIP: Duration = Duration::from_millis(150);
@@ -44,6 +44,11 @@ impl Scope<'_> {
 
     pub(super) fn planned(&self, destination: &Locality) -> Option<&PlannedLocality> {
         self.usable().find(|planned| planned.locality == *destination)
+    }
+
+    /// Whether a hold-down keeps calls from a locality that is ready again.
+    pub(super) fn holds_down(&self) -> bool {
+        self.usable().any(|it| it.because == Reason::HeldDown)
     }
 
     /// Whether its clients drop calls.

@@ -116,6 +116,8 @@ impl Shift {
     pub(super) fn start(symptom: Symptom, origins: FlatMap<Locality, Duration>, field: &mut Field<'_>) -> Option<Self> {
         let share = |to, path: &Path| match &path.covered {
             Some(covered) if origins.contains_key(to) => path.share.max(covered.share_before),
+            // A limit that the plan does not fill would take the calls that are meant for other paths.
+            _ if path.avoided.is_some() && path.limit == path.cap() => path.share,
             _ => path.share.max(path.cap().unwrap_or(0.0)),
         };
         let shares_before = field.paths.iter().map(|(to, path)| (to.clone(), share(to, path))).collect();

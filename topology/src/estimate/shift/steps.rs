@@ -77,10 +77,11 @@ impl Shift {
         let is_as_bad = |to: &Locality| is_strained(to) || self.is_as_bad(to, here, &receivers, field.paths);
         let as_bad = Vec::from_iter(receivers.iter().filter(|to| is_overdue || is_as_bad(to)));
         if !as_bad.is_empty() {
-            // Calls that mostly fail in a queue need more room, which the next tier may have.
+            // Calls that mostly fail in a queue need more room, which the next tier may have. In an outage, they lose nothing there.
             let is_full = |to: &&Locality| field.scope.are_queued(to, field.paths[*to].run);
-            let needs_room = self.symptom.calls.mostly_fail() && as_bad.iter().all(is_full);
-            if self.steps > 0 && !self.is_shared && !needs_room && as_bad.len() == receivers.len() {
+            let tries_next =
+                (self.symptom.calls.mostly_fail() && as_bad.iter().all(is_full)) || here.fails_altogether();
+            if self.steps > 0 && !self.is_shared && !tries_next && as_bad.len() == receivers.len() {
                 let is_left = !as_bad.iter().any(|to| is_strained(to)) && self.helps_callers(&receivers, field);
                 return Some(if is_left { End::Left } else { End::Followed });
             }

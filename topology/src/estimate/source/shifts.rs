@@ -67,8 +67,8 @@ impl Paths {
         allowed.map(|planned| planned.locality.clone()).collect()
     }
 
-    /// Whether nearly every call fails in each locality of the source's region that may take more calls, which a drained one
-    /// may not. If it has none, its failover targets stand in.
+    /// Whether nearly every call fails in each locality of the source's region that may take more calls, which a drained or
+    /// held-down one may not. If it has none, its failover targets stand in.
     pub(super) fn is_region_failing(&self, scope: &Scope<'_>) -> bool {
         let fails = |to: &Locality| {
             let avoided = self.paths.get(to).and_then(|path| Some(path.avoided.as_ref()?.evidence));
@@ -77,7 +77,9 @@ impl Paths {
             avoided.or_else(shift).into_iter().chain(suspect).any(Evidence::is_outage)
         };
         let counts = |it: &PlannedLocality| {
-            it.tier != Tier::Distant && (fails(&it.locality) || !matches!(it.because, Reason::Drained { .. }))
+            let is_held = it.share == 0.0 && it.because == Reason::HeldDown;
+            let is_closed = is_held || matches!(it.because, Reason::Drained { .. });
+            it.tier != Tier::Distant && (fails(&it.locality) || !is_closed)
         };
         let near = self.allowed(scope).into_iter().filter(|to| scope.planned(to).is_some_and(counts));
         let (region, targets): (Vec<_>, Vec<_>) = near.partition(|to| scope.is_in_region(to));
@@ -122,7 +124,8 @@ impl Paths {
                 || (suspect.symptom.seconds >= PERSISTENT && suspect.symptom.calls.fails_altogether())
                 || path.is_down(now)
                 || (is_overrun && suspect.fails() && now >= suspect.since + 2 * LASTING)
-                || (self.has_outage(now) && path.displaced() > SAMPLE);
+                || (self.has_outage(now) && path.displaced() > SAMPLE)
+                || (scope.holds_down() && suspect.fails());
             // The streams that a drain leaves behind look ever slower, and leaving them would cut its ramp short.
             let is_draining =
                 scope.planned(to).is_some_and(|it| matches!(it.because, Reason::Ramping { to, .. } if to < it.share));

@@ -86,3 +86,17 @@ fn a_zone_that_answers_probes_but_has_failed_its_test_is_not_restored_when_the_n
         Ok(())
     });
 }
+
+#[test]
+fn a_hold_down_keeps_no_calls_in_a_zone_that_fails_many() {
+    for mode in MODES {
+        each_seed(|seed| {
+            let mut run = mode(Run::new(World::standard(100.0, seed)));
+            run.run(30.0).world.zones[0].ready = 0;
+            run.run(10.0).world.zones[0].ready = 3;
+            run.run(2.0).world.zones[1].fault = failing(0.7);
+            expect!(run, run.run(25.0).success(50.0..67.0), >= 0.98);
+            Ok(())
+        });
+    }
+}

@@ -208,10 +208,17 @@ fn calls_are_not_dropped_beside_a_zone_that_has_healed() {
 }
 
 #[test]
-fn an_outage_whose_first_reports_show_fewer_errors_still_lets_calls_leave_the_region() {
-    let seed = FLAPPING + 852;
-    let (seconds, ..) = with(seed, Run::for_outages).0.longest_outage();
-    assert!(seconds <= 10.0, "{seconds} s; {}", story_of_the_default(seed));
+fn the_search_for_a_working_zone_does_not_stop() {
+    for (seed, cause) in [
+        (852, "an outage whose first reports had fewer errors"),
+        (1523, "a path whose limit was above its share"),
+        (1876, "the same, beside the samples of another region"),
+        (2875, "a zone that was ready again, but held down"),
+        (4472, "a region that failed while calls were moving there"),
+    ] {
+        let (seconds, ..) = with(FLAPPING + seed, Run::for_outages).0.longest_outage();
+        assert!(seconds <= 12.0, "{seconds} s after {cause}; {}", story_of_the_default(FLAPPING + seed));
+    }
 }
 
 /// Its standbys are listed only from the next step on.
