@@ -45,7 +45,8 @@ pub(crate) const GROUPS: &[(&str, &[Builtin])] = &[
         "zone-unreachable", "zone-failing", "zone-heals", "late-clients", "region-failing", "region-isolated",
         "failover-unreachable", "failover-partitioned", "failover-silent", "failover-returns", "failover-failing",
         "silent-zone-returns", "gateway-silent", "zone-behind-gateway", "zone-frozen", "pod-failing", "pod-silent",
-        "regions-fail-in-turn", "zone-stays-failing", "heals-amid-errors", "small-zone-heals"
+        "regions-fail-in-turn", "zone-stays-failing", "heals-amid-errors", "small-zone-heals", "standby-unreachable",
+        "rescuer-cut-off"
     ]),
     ("partial", builtin![
         "zone-errors", "zone-slow", "zone-fails-writes", "zone-slow-with-streams", "zone-lossy", "second-fault",
