@@ -256,11 +256,14 @@ impl Session<'_> {
                     (Outcome::NoEndpoints, _) => {
                         return Abort::Overload(format!("{name} has clients without endpoints"));
                     }
-                    (Outcome::OverCapacity, Some(utilization)) => {
+                    (Outcome::OverCapacity, Some(utilization)) if utilization > 1.0 => {
                         return Abort::Overload(format!(
                             "{name} is at {} of a locality's capacity",
                             percent(utilization)
                         ));
+                    }
+                    (Outcome::OverCapacity, _) => {
+                        return Abort::Overload(format!("{name} has clients that drop calls"));
                     }
                     _ => {}
                 }

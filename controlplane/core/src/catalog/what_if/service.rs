@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::mem;
 use std::time::Duration;
 
-use portolan_topology::feedback::{CapacitySource, Mode};
+use portolan_topology::feedback::{CapacitySource, Limit, Mode};
 use portolan_topology::names::{ClusterName, Locality, ServiceId};
 use portolan_topology::plan::Route;
 use portolan_topology::policy::{ActiveDrain, Scope};
@@ -30,6 +30,8 @@ use crate::overrides::Active;
 const TOLERANCE: f64 = 0.05;
 /// Smaller fractions are rounding errors.
 const ROUNDING: f64 = 1e-3;
+/// The planner drops no smaller fraction of a source's calls.
+const LEAST_DROPPED: f64 = 0.005;
 
 /// The planner's inputs for one port and name of a service.
 pub(super) struct Service<'a> {
@@ -73,8 +75,8 @@ pub(super) struct Placement {
     ready: Vec<(Locality, u32)>,
     /// Empty after a change if the service has demand.
     clients: Clients,
-    /// `Ok` if the service has demand.
-    idle_outcome: Outcome,
+    /// What the calls' figures do not show: that idle clients are worse off, or that clients drop calls.
+    least_outcome: Outcome,
 }
 
 /// Where a service's traffic goes.
@@ -153,6 +155,7 @@ impl<'a> Service<'a> {
         let Prepared { assembled, local_demand, policy, counted, .. } = &self.prepared;
         let saved = (assembled.view.clone(), local_demand.clone(), policy.drains.clone(), counted.clone());
         let partners = self.partners.clone();
+        let most = self.most_without_drops();
         self.apply(change);
         let Prepared { assembled, local_demand, counted, .. } = &mut self.prepared;
         leave_out(stranded, [&mut assembled.view.demand, local_demand], counted);
@@ -163,6 +166,12 @@ impl<'a> Service<'a> {
         let is_idle = view.demand.values().chain(self.prepared.local_demand.values()).all(|rate| *rate == 0.0);
         let clients = if is_idle || before.is_none() { self.clients(change) } else { Clients::default() };
         let mut calls = if is_idle && partners.is_empty() { Vec::new() } else { self.calls() };
+        let drops = most.iter().any(|(source, to, most)| {
+            // A cluster behind gateways is one destination.
+            let covers = |zone: &Locality| zone == to || (to.zone.is_none() && zone.cluster == to.cluster);
+            let is_on_path = |it: &&Calls| it.source == *source && it.destination.as_ref().is_some_and(covers);
+            calls.iter().filter(|it| it.canary.is_none()).filter(is_on_path).map(|it| it.rate).sum::<f64>() > *most
+        });
         // Each leg takes its part of the whole demand.
         for it in &mut calls {
             let counted = &it.canary.map_or(&self.prepared, |index| &partners[index]).counted;
@@ -171,8 +180,24 @@ impl<'a> Service<'a> {
         self.partners = partners;
         let prepared = &mut self.prepared;
         (prepared.assembled.view, prepared.local_demand, prepared.policy.drains, prepared.counted) = saved;
-        let idle_outcome = if is_idle { self.idle_outcome(&clients, before, change) } else { Outcome::Ok };
-        Placement { calls, ready, clients, idle_outcome }
+        let least_outcome = match drops {
+            true => Outcome::OverCapacity,
+            false if is_idle => self.idle_outcome(&clients, before, change),
+            false => Outcome::Ok,
+        };
+        Placement { calls, ready, clients, least_outcome }
+    }
+
+    /// The requests per second that each overloaded path may have. Its clients drop the rest.
+    fn most_without_drops(&self) -> Flows {
+        let Prepared { assembled, local_demand, feedback, .. } = &self.prepared;
+        let mut most = Flows::new();
+        for (source, limits) in &feedback.limits {
+            let demand: f64 = [&assembled.view.demand, local_demand].iter().filter_map(|it| it.get(source)).sum();
+            let overloaded = limits.iter().filter(|(_, limit)| matches!(limit, Limit::Overloaded { .. }));
+            most.extend(overloaded.map(|(to, it)| (source.clone(), to.clone(), demand * (it.share() + LEAST_DROPPED))));
+        }
+        most
     }
 
     /// What `change` leaves of the calls to a Pod's name. They can go nowhere else.
@@ -203,8 +228,8 @@ impl<'a> Service<'a> {
         change: &Change,
     ) -> Evaluation {
         let (mut localities, mut outcome) = (BTreeMap::<Locality, Figures>::new(), Outcome::Ok);
-        for Placement { ready, idle_outcome, .. } in placed {
-            outcome = outcome.max(*idle_outcome);
+        for Placement { ready, least_outcome, .. } in placed {
+            outcome = outcome.max(*least_outcome);
             for (locality, ready) in ready {
                 let most = &mut localities.entry(locality.clone()).or_default().ready;
                 *most = *ready.max(most);

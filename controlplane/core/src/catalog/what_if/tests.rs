@@ -1,6 +1,6 @@
 use std::num::NonZeroU32;
 
-use portolan_topology::feedback::{CapacitySource, Estimate, Mode};
+use portolan_topology::feedback::{CapacitySource, Estimate, Limit, Mode};
 use portolan_topology::policy::model::parse;
 use portolan_topology::service::Port;
 
@@ -117,6 +117,29 @@ fn a_service_can_be_left_with_nothing_or_with_the_drained_scope() {
     assert_eq!(outcomes(&drain(&["region=west", "region=east"])), ["cart.shop not drained", "idle.shop not drained"]);
     let cart = only(ask(&world, &lose(&["region=east", "region=west"])));
     assert_eq!((cart.after.outcome, cart.after.unserved, cart.pods_needed), (Outcome::NoEndpoints, 300.0, Some(4)));
+}
+
+#[test]
+fn a_service_whose_clients_drop_calls_is_over_capacity() {
+    let mut world = world(None);
+    let overloaded = serde_json::from_str(r#"{"state": "degraded", "share": 0.6, "overloaded": true}"#).unwrap();
+    let limits = [("e1/east-a", Limit::Unreachable), ("e2/east-a", overloaded), ("w1/west-a", Limit::Unreachable)];
+    let limits = vec![(place("e1/east-a"), Vec::from_iter(limits.map(|(to, limit)| (place(to), limit))))];
+    let port =
+        PortFindings { port: 80, scope: NameScope::Federation, follows_estimates: true, limits, estimates: vec![] };
+    let findings = Findings { ports: vec![port], ..Findings::default() };
+    world.core.set_findings(vec![(cluster("east-a"), service(SERVICE), findings)], world.now);
+    assert!(world.core.explain(&query(SERVICE, "e1/east-a"), world.now).unwrap().plan.dropped() > 0.3);
+
+    let outcomes = |question| {
+        let cart = only(ask(&world, &question));
+        [cart.before.outcome, cart.after.outcome]
+    };
+    let with_demand = |factor| Question { demand: Some(factor), ..Question::default() };
+    assert_eq!(outcomes(with_demand(0.7)), [Outcome::OverCapacity; 2]);
+    assert_eq!(outcomes(with_demand(0.5)), [Outcome::OverCapacity, Outcome::Ok]);
+    let without_clients = Question { lost_demand: LostDemand::Ends, ..lose(&["zone=e1"]) };
+    assert_eq!(outcomes(without_clients), [Outcome::OverCapacity, Outcome::Ok]);
 }
 
 #[test]
