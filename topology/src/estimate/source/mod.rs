@@ -180,8 +180,8 @@ impl Paths {
         // A limit on a standby that is not needed moves nothing.
         let is_spare = |to| scope.planned(to).is_some_and(|it| matches!(it.because, Reason::NearerHasRoom { .. }));
         let has_limits = self.shift.is_some() || self.paths.iter().any(|(to, it)| it.cap().is_some() && !is_spare(to));
-        let is_enforced = degraded == Mode::Enforce
-            && (!outages_only || self.has_outage(scope.now) || scope.is_overrun() || scope.holds_down());
+        let is_enforced =
+            degraded == Mode::Enforce && (!outages_only || self.has_outage(scope.now) || scope.is_overrun());
         let limits = FlatMap::from_iter(self.limits(scope.context.modes).map(|(to, it)| (to.clone(), it.share())));
         self.add(scope.used());
         self.paths.retain(|to, path| {

@@ -125,7 +125,7 @@ impl Paths {
                 || path.is_down(now)
                 || (is_overrun && suspect.fails() && now >= suspect.since + 2 * LASTING)
                 || (self.has_outage(now) && path.displaced() > SAMPLE)
-                || (scope.holds_down() && suspect.fails());
+                || (scope.holds_down() && suspect.symptom.calls.mostly_fail());
             // The streams that a drain leaves behind look ever slower, and leaving them would cut its ramp short.
             let is_draining =
                 scope.planned(to).is_some_and(|it| matches!(it.because, Reason::Ramping { to, .. } if to < it.share));

@@ -88,7 +88,7 @@ fn a_zone_that_answers_probes_but_has_failed_its_test_is_not_restored_when_the_n
 }
 
 #[test]
-fn a_hold_down_keeps_no_calls_in_a_zone_that_fails_many() {
+fn a_hold_down_keeps_no_calls_in_a_zone_that_fails_most() {
     for mode in MODES {
         each_seed(|seed| {
             let mut run = mode(Run::new(World::standard(100.0, seed)));
@@ -99,4 +99,16 @@ fn a_hold_down_keeps_no_calls_in_a_zone_that_fails_many() {
             Ok(())
         });
     }
+}
+
+#[test]
+fn a_hold_down_does_not_make_a_few_shared_errors_move_calls() {
+    each_seed(|seed| {
+        let mut run = Run::new(World::standard(100.0, seed)).for_outages();
+        run.run(30.0).world.zones[0].ready = 0;
+        run.run(10.0).world.zones[0].ready = 3;
+        run.run(2.0).world.everywhere = failing(0.1);
+        expect!(run, run.run(25.0).fraction(42.0..67.0, |calls| calls.by_zone[1]), == 1.0);
+        Ok(())
+    });
 }
