@@ -113,7 +113,9 @@ impl Capacity {
     pub(super) fn step(&mut self, destination: &Destination, inflow: Inflow, now: Duration) {
         let (reporting, utilization) = std::mem::take(&mut self.measured.pending);
         if destination.weight <= 0.0 {
-            self.measured = Measured { at: now, ..Measured::default() };
+            // What its endpoints have carried still sizes the steps to the localities that take over.
+            let proven = Some(self.measured.proven).filter(|(_, at)| now <= *at + EXPIRY).unwrap_or_default();
+            self.measured = Measured { at: now, proven, ..Measured::default() };
             return;
         }
         // Other clusters' calls are taken to fare like ours.

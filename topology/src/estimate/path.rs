@@ -166,8 +166,14 @@ impl Path {
     }
 
     /// Takes in the pending reports, and returns whether there were any. `usual_latency` is in seconds, if it was ever measured.
-    /// `shift` is the signal that its source's shift compares.
-    pub(super) fn absorb(&mut self, usual_latency: Option<f64>, shift: Option<Signal>, now: Duration) -> bool {
+    /// `shift` is the signal that its source's shift compares. `early` reports count although they began before the last change.
+    pub(super) fn absorb(
+        &mut self,
+        usual_latency: Option<f64>,
+        shift: Option<Signal>,
+        early: bool,
+        now: Duration,
+    ) -> bool {
         self.history.age(shift.is_none() && !self.is_troubled(), now);
         // New streams still open while calls only fail, and would later pass for slow calls.
         let only_fails = self.avoided.is_none() && self.errors().is_some() && !self.is_backing_up(Counts::default);
@@ -186,7 +192,8 @@ impl Path {
             sample.failed = if hangs { sample.issued } else { sample.failed };
             // New shares take a moment to reach the clients.
             let began = now.saturating_sub(sample.interval);
-            let is_in_run = began >= self.settled + STEP || self.settled.is_zero();
+            let is_in_run =
+                began >= self.settled + STEP || self.settled.is_zero() || (early && now >= self.settled + 3 * STEP);
             let counts = self.callers.observe(&sample, unusual, is_in_run, now);
             calls += counts;
             if is_in_run {
@@ -259,7 +266,8 @@ impl Path {
 
     /// Whether its run has a report from every caller.
     pub(super) fn has_reported(&self, now: Duration) -> bool {
-        now >= self.settled + 2 * REPORTED || (now >= self.settled + REPORTED && self.callers.have_reported(now))
+        let wait = if self.run.issued > 0.0 { REPORTED - STEP } else { REPORTED };
+        now >= self.settled + 2 * REPORTED || (now >= self.settled + wait && self.callers.have_reported(now))
     }
 
     /// Limits it until its first test.

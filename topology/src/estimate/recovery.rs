@@ -173,12 +173,10 @@ impl Recovery<'_> {
         spans.windows(2).map(|pair| (pair[1] + pair[0].scaled(-1.0)).errors()).fold(1.0, f64::min)
     }
 
-    /// Whether calls are dropped, or another path in use fails most. Fewer errors count too if this path's destination is
-    /// within the proven load, or if limits have moved calls there.
+    /// Whether calls are dropped, or another path in use fails most of its calls or more than usual.
     fn fails_elsewhere(&self) -> bool {
-        let is_proven = !self.scope.is_beyond_proof(self.to);
         let fails = |it: &Path| {
-            let is_unusual = it.is_forced() || (it.suspect.is_some() && (is_proven || it.displaced() > SAMPLE));
+            let is_unusual = it.is_forced() || it.suspect.is_some();
             it.latest(self.scope.now).errors()
                 > if is_unusual { self.scope.service.errors() + 2.0 * ERROR_GAP } else { 0.5 }
         };
@@ -272,8 +270,7 @@ impl Recovery<'_> {
             (avoided.evidence, avoided.bad) = (failing.evidence(), path.history.last(PERSISTENT));
         }
         // Trying for more room costs nothing if the calls would fail anyway, unless the destination collapses again.
-        let is_urgent = (avoided.overloaded && self.fails_elsewhere()) || (scope.drops() && !avoided.is_unreachable());
-        if is_urgent {
+        if (avoided.overloaded && self.fails_elsewhere()) || (scope.drops() && !avoided.is_unreachable()) {
             // More pods or less demand make earlier collapses irrelevant.
             avoided.relapses *= u32::from(!scope.has_room(self.to, 0.0));
             avoided.due = avoided.due.min(now + 2 * REPORTED * (1 << avoided.relapses.min(8)));
@@ -296,7 +293,7 @@ impl Recovery<'_> {
         // A narrower plan may leave out the share of a test.
         let is_unused = scope.source.mixed && path.run.issued == 0.0 && measured >= PATIENCE;
         let total = scope.capacities.get(self.to).map(|it| it.measured.queue.latest).unwrap_or_default();
-        let mut learns = false;
+        let (mut learns, pause) = (false, if self.fails_elsewhere() { 2 * REPORTED } else { ramp / STEPS });
         let is_released = match (avoided.step, found) {
             _ if path.is_unreachable() && (succeeds || !(is_rescued || is_refused)) => true,
             // Dropped calls cannot do worse there.
@@ -326,7 +323,7 @@ impl Recovery<'_> {
             }
             (Some(_), Some(Finding::Healthy)) if avoided.is_unconfirmed() => true,
             // A shift restarts the run again and again, so that does not show how long the step has lasted.
-            (Some(_), _) if now < avoided.due + if is_urgent { 2 * REPORTED } else { ramp / STEPS } => return false,
+            (Some(_), _) if now < avoided.due + pause => return false,
             (Some(cap), Some(Finding::Healthy)) => {
                 let added = cap - std::mem::replace(&mut avoided.floor, cap);
                 (avoided.step, avoided.due) = (Some(self.next_share(path, &avoided, added)), now);

@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use self::sides::ByCaller;
 pub(super) use self::sides::is_partial;
 use self::streams::OpenCalls;
+use super::STEP;
 use super::counts::{Comparison, Counts, Signal};
 use super::history::Symptom;
 use super::model::Evidence;
@@ -194,6 +195,15 @@ impl Shift {
         }
     }
 
+    /// Whether the origins' pending reports have no success, during a trial. The shares that they began with do not matter then,
+    /// provided that calls end soon enough for the receivers to have an answer too.
+    pub(super) fn is_decided_early(&self, paths: &PathMap, scope: &Scope<'_>) -> bool {
+        let mut reports = self.origins.keys().flat_map(|to| &paths[to].pending).peekable();
+        (self.steps == 0 && self.symptom.calls.mostly_fail() && scope.latency() < STEP.as_secs_f64())
+            && reports.peek().is_some()
+            && reports.all(|it| it.succeeded == 0 && it.failed > 0)
+    }
+
     /// Whether the symptom is more than a burst.
     pub(super) fn has_lasted(&self, now: Duration) -> bool {
         self.origins.values().any(|since| now >= *since + LASTING)
@@ -250,9 +260,12 @@ impl Shift {
         if self.signal() == Signal::Errors { self.symptom.comparison.excess() } else { 0.0 }
     }
 
-    /// The fraction of the origins' calls that shows the symptom in one or two reports.
-    fn trial_size(&self, rate: f64) -> f64 {
-        (TRIAL_SAMPLE / (self.whole() * rate * self.symptom.comparison.excess().min(1.0))).clamp(SAMPLE, LARGEST_TRIAL)
+    /// The fraction of the origins' calls that shows the symptom in one or two reports. Calls that mostly fail risk nothing
+    /// in a larger trial, if there is room where they go `to`.
+    fn trial_size(&self, to: &Locality, field: &Field<'_>) -> f64 {
+        let size = TRIAL_SAMPLE / (self.whole() * field.rate * self.symptom.comparison.excess().min(1.0));
+        let is_free = self.symptom.calls.mostly_fail() && field.scope.has_room(to, 0.0);
+        size.clamp(if is_free { LARGEST_TRIAL } else { SAMPLE }, LARGEST_TRIAL)
     }
 
     /// Takes the receivers back to a trial, because they or the origins have changed.
@@ -264,7 +277,8 @@ impl Shift {
             // A farther tier is less likely to help, and costs more.
             let is_far = self.origins.keys().any(|to| scope.is_in_region(to)) && !scope.is_in_region(nearest);
             let part = if self.signal() == Signal::Errors { (1.5 * severity).min(1.0) } else { 0.5 };
-            (whole * self.trial_size(field.rate) * if is_far { part } else { 1.0 }).min(room.sum()).max(whole * SAMPLE)
+            let size = self.trial_size(nearest, field) * if is_far { part } else { 1.0 };
+            (whole * size).min(room.sum()).max(whole * SAMPLE)
         });
         (self.moved, self.steps, self.evidence) = (nearest.unwrap_or_default(), 0, 0.0);
         self.trial_began = scope.now;
@@ -275,11 +289,11 @@ impl Shift {
     /// Sets the shares of the sampled paths, of which the nearest get their trials first, and measures anew.
     fn resample(&mut self, field: &mut Field<'_>) {
         let (scope, whole) = (field.scope, self.whole());
-        let size = 0.4 * self.trial_size(field.rate);
         let on_trial = field.allowed.iter().filter(|to| self.sampled.get(*to).is_some_and(|it| it.on_trial));
         // Slowness is no reason to fail many calls.
         let is_down = |to: &&Locality| field.paths[*to].avoided.as_ref().is_some_and(|it| it.evidence.is_outage());
         let on_trial = on_trial.filter(|to| self.signal() == Signal::Errors || !is_down(to));
+        let size = 0.4 * on_trial.clone().next().map_or(SAMPLE, |nearest| self.trial_size(nearest, field));
         let first = Vec::from_iter(on_trial.take((LARGEST_TRIAL / size) as usize));
         let least = if self.symptom.calls.mostly_fail() { LEAST_SAMPLE } else { 0.0 };
         let outside = (least / field.rate).clamp(FAR_SAMPLE, SAMPLE);

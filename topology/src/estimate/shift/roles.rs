@@ -107,23 +107,12 @@ impl Shift {
         let (decided, mut is_freed) =
             (Vec::from_iter(capped.filter_map(|to| Some((to.clone(), is_better(to)?)))), false);
         for (to, is_better) in &decided {
-            match self.sampled.get_mut(to).zip(field.paths.get_mut(to).filter(|path| path.cap().is_some())) {
-                Some((sampled, _)) if !(sampled.on_trial && *is_better) => {
+            match self.sampled.get_mut(to).filter(|_| field.paths[to].cap().is_some()) {
+                Some(sampled) if !(sampled.on_trial && *is_better) => {
                     sampled.on_trial = *is_better;
                     continue;
                 }
-                // Without its limit, it might get all the calls that other paths have lost.
-                Some((_, path)) => {
-                    let room = field.scope.room(to, 1.0).map(|room| path.share + room / field.rate);
-                    match path.avoided.as_mut().zip(room.filter(|room| *room < 1.0)) {
-                        Some((avoided, room)) => {
-                            avoided.hold(room);
-                            // Any sooner, the next step would add the same room again.
-                            avoided.due = now + 2 * REPORTED;
-                        }
-                        None => path.release(now),
-                    }
-                }
+                Some(_) => restore(to, field),
                 None => {}
             }
             is_freed |= self.origins.remove(to).is_some() || self.sampled.remove(to).is_some();
@@ -134,6 +123,16 @@ impl Shift {
             self.resample(field);
         }
         !decided.is_empty()
+    }
+
+    /// Restores the avoided paths that have passed their trial, as the last calls leave the origins.
+    pub(super) fn restore_passed(&mut self, here: Counts, field: &mut Field<'_>) {
+        let passed =
+            self.sampled.iter().filter(|(to, it)| it.on_trial && self.may_return(to, here, field) == Some(true));
+        for to in Vec::from_iter(passed.map(|(to, _)| to.clone())) {
+            restore(&to, field);
+            self.sampled.remove(&to);
+        }
     }
 
     /// Whether the avoided path to `to` does at least as well as the origins do `here`, once its trial shows that.
@@ -152,13 +151,30 @@ impl Shift {
         };
         let strength = own.at_worst().favors(signal, level, worse.max(usual + 0.7 * (left_at - usual)));
         if strength <= -DECISION {
-            let is_healed = fault.is_none() || own.favors(signal, usual, left_at.min(usual + WORST_GAP)) <= -VERDICT;
-            return (is_healed || self.has_lasted(field.scope.now)).then_some(true);
+            let is_below = |gap: f64, needed: f64| own.favors(signal, usual, left_at.min(usual + gap)) <= -needed;
+            // The more calls fail here, the less a mistake costs.
+            let is_healed = is_below(WORST_GAP, VERDICT)
+                || (signal == Signal::Errors && is_below(WORST_GAP.max(level / 2.0), DECISION));
+            return (fault.is_none() || is_healed || self.has_lasted(field.scope.now)).then_some(true);
         }
         // A tie goes to the plan without faults.
         let is_tie = self.resembles(here, own) >= DECISION && !here.against(own, self.signal()).is_worse(HINT / 2.0);
         let is_pointless = is_tie && (path.share_without_limits == 0.0 || here.fails_altogether());
         let is_worse = strength >= DECISION || own.at_best().against(here, signal).is_worse(HINT);
         (is_pointless || is_worse).then_some(false)
+    }
+}
+
+/// Gives an avoided path as many calls as one step allows. Without its limit, it might get all that other paths have lost.
+fn restore(to: &Locality, field: &mut Field<'_>) {
+    let (now, Some(path)) = (field.scope.now, field.paths.get_mut(to)) else { return };
+    let room = field.scope.room(to, 1.0).map(|room| path.share + room / field.rate);
+    match path.avoided.as_mut().zip(room.filter(|room| *room < 1.0)) {
+        Some((avoided, room)) => {
+            avoided.hold(room);
+            // Any sooner, the next step would add the same room again.
+            avoided.due = now + 2 * REPORTED;
+        }
+        None => path.release(now),
     }
 }

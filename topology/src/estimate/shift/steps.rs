@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::sides::{by_caller, is_partial, is_paying, sides};
 use super::{End, Field, REMAINDER, Shift};
+use crate::estimate::STEP;
 use crate::estimate::counts::{Counts, Signal};
 use crate::estimate::parameters::*;
 use crate::estimate::path::Path;
@@ -98,7 +99,11 @@ impl Shift {
         if !goes_on || (!is_urgent && self.compare_capped(here, field)) || receivers.is_empty() {
             return None;
         }
-        self.compare(here, there, &receivers, field)
+        let end = self.compare(here, there, &receivers, field);
+        if end == Some(End::Left) {
+            self.restore_passed(here, field);
+        }
+        end
     }
 
     /// Whether some caller gains on the receivers although they have most of the calls, and none has lost since the trial.
@@ -142,9 +147,10 @@ impl Shift {
             Signal::Latency => is_spared && !(kept < 0.55 && self.open.are_in_doubt()),
             Signal::Errors => is_better && (self.steps == 0 || self.evidence + compared.strength >= VERDICT),
         };
-        // A receiver that begins to queue has no room for more.
-        let is_full = |to| field.scope.is_beyond_proof(to) && field.scope.queue(to, &field.paths[to]).is_some();
-        if !is_clear || (here.errors() < 0.5 && receivers.iter().any(is_full)) {
+        // A receiver that begins to queue has no room for more. It takes two reports to see a queue grow.
+        let is_early = now < origins[0].settled + 2 * (REPORTED - STEP);
+        let is_queued = |to| here.errors() < 0.5 && field.scope.queue(to, &field.paths[to]).is_some();
+        if !is_clear || receivers.iter().any(|to| field.scope.is_beyond_proof(to) && (is_early || is_queued(to))) {
             return None;
         }
         // Leaving an overloaded origin entirely would only move the overload, even if every call fails in its queue.

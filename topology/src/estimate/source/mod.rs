@@ -231,9 +231,10 @@ impl Paths {
         let follows = |it: &&Sample| it.kind != ClientKind::Portolan && !it.outdated && has_one_plan;
         let reports = self.paths.values().flat_map(|path| &path.pending);
         let issued: f64 = reports.filter(follows).map(|sample| sample.issued as f64).sum();
+        let early = self.shift.as_ref().is_some_and(|shift| shift.is_decided_early(&self.paths, scope));
         for (to, path) in self.paths.iter_mut() {
             path.miss_calls(issued, now);
-            if path.absorb(usual_latency, self.shift.as_ref().map(|shift| shift.signal()), now)
+            if path.absorb(usual_latency, self.shift.as_ref().map(|shift| shift.signal()), early, now)
                 && scope.context.modes.degraded != Mode::Off
             {
                 path.examine(scope.prior(to), now);

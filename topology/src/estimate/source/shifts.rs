@@ -21,9 +21,12 @@ use crate::plan::{PlannedLocality, Reason, Route, Tier};
 const EJECTION: Duration = Duration::from_secs(20);
 
 /// A symptom that came or went with its calls, as a burst, a quota or an overload does.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Relapse {
     symptom: Symptom,
+    /// The paths that had it. It says nothing about others.
+    #[serde(default)]
+    origins: Vec<Locality>,
     /// How many shifts in a row have ended that way.
     count: u32,
     /// Whether it went, and whether its calls had queued until then.
@@ -45,6 +48,7 @@ impl Relapse {
         // Errors that still spare some callers are the same quota, however much they vary.
         (has_risen && !(suspect.fails() && is_partial(&[path], &suspect.symptom)))
             || path.is_down(now)
+            || !self.origins.contains(to)
             || (recent.mostly_fail() && scope.are_queued(to, recent))
             || (signal == Signal::Latency
                 && ((self.is_cured && self.count == 1) || (path.bursts.recur(now) && !self.is_futile)))
@@ -203,8 +207,8 @@ impl Paths {
             End::Streams => relapses > 0,
             End::Harmful => true,
         };
-        self.relapse =
-            Some(Box::new(Relapse { symptom: shift.symptom, count, is_cured, queued, is_futile, seen: now }));
+        let (symptom, origins) = (shift.symptom, shift.origins.keys().cloned().collect());
+        self.relapse = Some(Box::new(Relapse { symptom, origins, count, is_cured, queued, is_futile, seen: now }));
     }
 
     /// Takes a symptom for normal once it has outlasted the baseline's memory. If moving calls does not help, a young baseline

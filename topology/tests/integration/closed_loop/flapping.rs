@@ -2,10 +2,10 @@
 
 use portolan_topology::estimate::PathState;
 
-use super::each_seed;
 use super::faults::{DROPPED, failed_over, failing};
 use super::run::{MODES, Run};
-use super::world::World;
+use super::world::{Fault, World};
+use super::{each_seed, each_seed_and};
 use crate::expect;
 
 /// One failover region fails some of its calls. The other, which has taken them over, is cut off for 3 s at seconds 27 and 37.
@@ -109,6 +109,59 @@ fn a_hold_down_does_not_make_a_few_shared_errors_move_calls() {
         run.run(10.0).world.zones[0].ready = 3;
         run.run(2.0).world.everywhere = failing(0.1);
         expect!(run, run.run(25.0).fraction(42.0..67.0, |calls| calls.by_zone[1]), == 1.0);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_second_outage_sends_calls_to_the_healed_zone_rather_than_another_region() {
+    for (rate, pause) in [(100.0, 10.0), (300.0, 10.5)] {
+        each_seed(|seed| {
+            let mut run = Run::new(World::standard(rate, seed)).for_outages();
+            run.run(30.0).world.zones[0].fault = failing(1.0);
+            run.run(6.0).world.zones[0].fault = Fault::default();
+            run.run(pause).world.zones[1].fault = failing(1.0);
+            expect!(run, run.run(16.0).fraction(51.0..61.0, |calls| calls.by_zone[0]), >= 0.95);
+            Ok(())
+        });
+    }
+}
+
+/// The default starts no trial for such errors.
+#[test]
+fn a_recovery_does_not_pause_between_its_steps_while_the_other_zone_fails_calls() {
+    each_seed_and(&[2, 3, 4, 5], |seed| {
+        let mut run = Run::new(World::new(&[&[3, 3]], &[], seed).with_callers(0, 1, 300.0)).for_outages();
+        run.run(20.0).world.zones[0].ready = 0;
+        run.run(5.0).world.zones[0].fault = failing(1.0);
+        run.world.zones[0].ready = 3;
+        run.run(45.0).world.zones[0].fault = Fault::default();
+        run.world.zones[1].fault = failing(0.4);
+        expect!(run, run.run(70.0).success(120.0..140.0), >= 0.99);
+        Ok(())
+    });
+}
+
+#[test]
+fn an_outage_beside_an_idle_zone_costs_less_than_three_seconds_of_calls() {
+    each_seed(|seed| {
+        let mut run = Run::new(World::standard(1000.0, seed)).for_outages();
+        run.run(30.5).world.zones[0].fault = failing(1.0);
+        expect!(run, run.run(10.0).success(30.5..40.5), > 0.7);
+        Ok(())
+    });
+}
+
+#[test]
+fn bursts_of_errors_in_one_region_delay_no_failover_from_another() {
+    each_seed_and(&[2, 3, 4, 5], |seed| {
+        let mut run = Run::new(failed_over(seed).with_callers(0, 2, 100.0));
+        for pause in [37.0, 7.0, 7.0] {
+            run.run(pause).world.links.insert((0, 2), failing(0.6));
+            run.run(3.0).world.links.remove(&(0, 2));
+        }
+        run.run(4.0).world.links.insert((0, 1), failing(0.3));
+        expect!(run, run.run(40.0).success(74.0..104.0), >= 0.99);
         Ok(())
     });
 }

@@ -213,6 +213,7 @@ fn the_search_for_a_working_zone_does_not_stop() {
         (852, "an outage whose first reports had fewer errors"),
         (1523, "a path whose limit was above its share"),
         (1876, "the same, beside the samples of another region"),
+        (2038, "a region that was unready, and had proven what a pod carries"),
         (2875, "a zone that was ready again, but held down"),
         (4472, "a region that failed while calls were moving there"),
     ] {
