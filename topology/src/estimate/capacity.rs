@@ -186,9 +186,9 @@ impl Capacity {
             || self.learned.as_ref().is_some_and(|learned| UNPROVEN * self.measured.load >= learned.per_endpoint)
     }
 
-    /// Whether its load is above its best recent success rate.
-    pub(super) fn exceeds_best(&self) -> bool {
-        self.least_load() > self.measured.best.0
+    /// Whether its load, with so many `more` calls a second, is above its best recent success rate.
+    pub(super) fn exceeds_best(&self, more: f64) -> bool {
+        self.least_load() + more / self.measured.weight.0 > self.measured.best.0
     }
 
     /// Its load without what chance may have added.

@@ -123,9 +123,11 @@ impl Scope<'_> {
         })
     }
 
-    /// Whether these `calls` queue at a `destination` that has not lately served its present load. One that merely hangs has.
-    pub(super) fn has_collapsed(&self, destination: &Locality, calls: Counts) -> bool {
-        self.capacities.get(destination).is_some_and(Capacity::exceeds_best) && self.are_queued(destination, calls)
+    /// Whether these `calls` queue at a `destination` that has not lately served its load, including the calls per second that
+    /// a trial has `diverted`. One that merely hangs has.
+    pub(super) fn has_collapsed(&self, destination: &Locality, calls: Counts, diverted: f64) -> bool {
+        self.capacities.get(destination).is_some_and(|it| it.exceeds_best(diverted))
+            && self.are_queued(destination, calls)
     }
 
     /// Whether a failover has overloaded some destination, which is still in trouble.

@@ -154,8 +154,10 @@ impl Shift {
             return None;
         }
         // Leaving an overloaded origin entirely would only move the overload, even if every call fails in its queue.
-        let is_over =
-            |to| field.scope.is_unproven(to) && (!here.fails_altogether() || field.scope.has_collapsed(to, here));
+        let is_over = |to| {
+            let diverted = if self.steps == 0 { self.share_before(to) * (1.0 - kept) * field.rate } else { 0.0 };
+            field.scope.is_unproven(to) && (!here.fails_altogether() || field.scope.has_collapsed(to, here, diverted))
+        };
         let is_overload = signal == Signal::Errors && self.overloaded.iter().any(is_over);
         // A long queue fails calls until it has drained.
         if !is_overload && !self.overloaded.is_empty() && self.has_helped() && now < origins[0].settled + LASTING {

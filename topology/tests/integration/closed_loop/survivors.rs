@@ -217,3 +217,19 @@ fn no_call_is_dropped_for_a_fault_that_all_zones_share() {
         Ok(())
     });
 }
+
+/// A quarter fewer calls are just what the zone can serve, but its queue stays full.
+#[test]
+fn a_trial_does_not_hide_that_a_zone_has_collapsed() {
+    for (rate, latency) in [(100.0, 0.01), (40.0, 0.025)] {
+        each_seed(|seed| {
+            let mut world = World::new(&[&[3, 3]], &[], seed).with_callers(0, 1, rate).with_callers(1, 1, rate / 4.0);
+            (world.queue, world.latency) = (2.0, latency);
+            let mut run = Run::new(world.with_capacity(rate / 2.0)).for_outages();
+            run.run(20.0).world.callers[0].rate *= 2.0;
+            let most = run.run(15.0).during(20.0..35.0).iter().map(|it| it.shares[1]).fold(0.0, f64::max);
+            expect!(run, most, <= 0.7);
+            Ok(())
+        });
+    }
+}
