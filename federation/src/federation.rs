@@ -365,12 +365,18 @@ pub async fn start_with(
         let copy = policy::Copy::open(shared.replicas.raft_member().clone(), way, disk.clone());
         Policy::Copy(copy.map_err(policy::StartError::Store)?)
     };
-    let sources = shared.clone();
-    let catch_up = policy.catch_up(disk.clone(), move || sources.policy_sources());
     let (commands, command_queue) = mpsc::unbounded_channel();
     let coordinator_rng = StdRng::seed_from_u64(rng.random());
     let (coordinator, remote) =
-        Coordinator::new(shared.clone(), net.clone(), Records::new(disk), memory, coordinator_rng)?;
+        Coordinator::new(shared.clone(), net.clone(), Records::new(disk.clone()), memory, coordinator_rng)?;
+    let catch_up = policy.catch_up(disk, {
+        let (shared, rights, remote, own) =
+            (shared.clone(), rights.clone(), remote.subscribe().snapshots(), policy.standing());
+        move || {
+            let (remote, revision) = (remote.borrow().clone(), own.borrow().revision);
+            shared.policy_sources(&rights, &remote, revision)
+        }
+    });
     let inputs = Inputs {
         commands: command_queue,
         peers: peer_events,

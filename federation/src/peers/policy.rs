@@ -11,9 +11,10 @@ use tonic::{Code, Request, Response, Status};
 
 use super::Shared;
 use super::server::identity;
-use crate::policy::{Courier, Policy, Source};
+use crate::policy::{self, Courier, Policy, Rights, Source};
 use crate::proto;
 use crate::proto::policy_group_client::PolicyGroupClient;
+use crate::remote_state::Remote;
 
 /// The largest answer to a fetch. It equals the largest backup that can be restored.
 const ALL_POLICY: usize = 64 << 20;
@@ -53,11 +54,13 @@ impl proto::policy_group_server::PolicyGroup for PolicyService {
 }
 
 impl Shared {
-    /// The connected voters and replicas of this cluster. Each of them can decide this replica's policy anyway.
-    pub(crate) fn policy_sources(&self) -> Vec<Channel> {
-        let (topology, channels) = (self.topology.borrow().clone(), self.links.channels().borrow().clone());
-        let voters = topology.voters().into_iter().filter_map(|voter| Some(channels.get(&voter.name)?.channel.clone()));
-        voters.chain(self.replicas.known().iter().filter_map(|(node, _)| self.replicas.channel(node))).collect()
+    /// Whom a replica with the revision `own` asks for policy: its siblings, and some of the connected clusters.
+    pub(crate) fn policy_sources(&self, rights: &Rights, remote: &Remote, own: u64) -> Vec<Channel> {
+        let channels = self.links.channels().borrow().clone();
+        let revisions = remote.clusters.iter().filter_map(|(name, cluster)| Some((name, cluster.policy?.revision)));
+        let asked = policy::clusters_to_ask(&rights.topology(), channels.keys(), &revisions.collect(), own);
+        let clusters = asked.into_iter().map(|cluster| channels[cluster].channel.clone());
+        clusters.chain(self.replicas.known().iter().filter_map(|(node, _)| self.replicas.channel(node))).collect()
     }
 }
 

@@ -1,8 +1,9 @@
 //! Gets committed policy to a replica that Raft does not reach: its member is down, has stopped or hears no leader.
 //!
-//! Such a replica asks the voters and its siblings for what they have applied, which needs no quorum. The newest answer is
+//! Such a replica asks other control planes for what they have applied, which needs no quorum. The newest answer is
 //! served in place of the member's policy, and stored outside Raft, until the member has caught up.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +11,8 @@ use std::time::Duration;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use jiff::Timestamp;
+use portolan_topology::names::ClusterName;
+use portolan_topology::topology::FullTopology;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -34,6 +37,23 @@ const LIMIT: Duration = Duration::from_secs(2);
 pub(crate) trait Source {
     /// Sends a question. Fails if there is no answer within `limit`.
     async fn fetch(&self, body: Vec<u8>, limit: Duration) -> io::Result<Vec<u8>>;
+}
+
+/// The `connected` voters, or else the writers that are ahead of the revision `own`. Both can decide all policy anyway.
+///
+/// A learner must have the newest of the `gossiped` revisions: a replica without policy keeps calls in their cluster, and an
+/// outdated policy could lack a restriction.
+pub(crate) fn clusters_to_ask<'a>(
+    topology: &FullTopology,
+    connected: impl Iterator<Item = &'a ClusterName>,
+    gossiped: &BTreeMap<&ClusterName, u64>,
+    own: u64,
+) -> Vec<&'a ClusterName> {
+    let (voters, mut learners): (Vec<_>, Vec<_>) =
+        connected.partition(|name| topology.cluster(name).is_some_and(|it| it.control_plane.voter));
+    let newest = gossiped.values().max().filter(|newest| **newest > own);
+    learners.retain(|name| newest.is_some() && gossiped.get(name) == newest && topology.may_write_policy(name));
+    if voters.is_empty() { learners } else { voters }
 }
 
 /// Committed policy that this replica's member has not applied.

@@ -42,7 +42,7 @@ mod tests;
 
 pub use access::{Policy, Reason, WriteError};
 pub use caller::{CallError, Courier};
-pub(crate) use catch_up::Source;
+pub(crate) use catch_up::{Source, clusters_to_ask};
 pub use compat::{Change, Command, PolicyChange};
 pub use copy::Copy;
 pub(crate) use copy::{Feed, ToSeat};

@@ -91,3 +91,27 @@ async fn a_voter_that_was_rolled_back_does_not_replace_writes_that_it_has_lost()
     fetch(&nodes[1], &forked).await;
     assert_eq!(drains(&nodes[1]), ["first", "lost"]);
 }
+
+#[test]
+fn without_a_voter_only_writers_with_the_newest_revision_are_asked() {
+    let cluster =
+        |name: &str, flags: &str| format!("{{name: {name}, controlPlane: {{address: {name}.test, {flags}}}}}");
+    let clusters = [("voter", "voter: true"), ("a", "writer: true"), ("b", "writer: true"), ("reader", "")];
+    let text = format!(
+        "{{apiVersion: portolan.dev/v1alpha1, kind: Topology, metadata: {{name: test}}, \
+         spec: {{regions: [{{name: east, zones: [e1], clusters: [{}]}}]}}}}",
+        clusters.map(|(name, flags)| cluster(name, flags)).join(", ")
+    );
+    let topology = portolan_topology::topology::FullTopology::parse("test", &text).unwrap().0;
+    let names = clusters.map(|(name, _)| name.parse::<ClusterName>().unwrap());
+    for (connected, revisions, own, expected) in [
+        (&names[..], [5, 7, 7, 7], 0, &["voter"][..]),
+        (&names[1..], [7, 7, 6, 7], 0, &["a"]),
+        (&names[1..], [5, 7, 7, 7], 6, &["a", "b"]),
+        (&names[1..], [7, 7, 7, 7], 7, &[]),
+        (&names[1..], [8, 7, 7, 7], 0, &[]),
+    ] {
+        let asked = clusters_to_ask(&topology, connected.iter(), &names.iter().zip(revisions).collect(), own);
+        assert_eq!(Vec::from_iter(asked.into_iter().map(ClusterName::as_str)), expected, "{revisions:?}, {own}");
+    }
+}

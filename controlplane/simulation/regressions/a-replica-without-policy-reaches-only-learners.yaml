@@ -1,4 +1,4 @@
-# CallsSucceed: a replica has lost its policy while the only voter is down. It accepts none from a learner, so it serves no other cluster.
+# CallsSucceed: a replica has lost its policy while the only voter is down. It must get it from a learner to serve other clusters.
 seed: 352981
 clusters:
   - {"region":0,"replicas":1,"voter":true,"network":0,"one_zone":true}
