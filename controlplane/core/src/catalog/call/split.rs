@@ -49,9 +49,12 @@ pub(in crate::catalog) fn follow(stable: &Plan, own: &Plan, policy: &Effective) 
     let is_barred = in_use(own).next().is_none() && !in_use(stable).any(|it| policy.allows(&own.client, &it.locality));
     let stays = stays && !is_barred;
     let mut unplaced: BTreeMap<&ClusterName, VecDeque<Entries<'_>>> = BTreeMap::new();
-    for priority in &own.priorities {
-        for (cluster, entries) in by_cluster(priority.iter().filter(|it| is_usable(it, stable))) {
-            unplaced.entry(cluster).or_default().push_back(entries);
+    for is_last in [false, true] {
+        for priority in &own.priorities {
+            let usable = priority.iter().filter(|it| is_usable(it, stable) && is_ahead(it, stable) == is_last);
+            for (cluster, entries) in by_cluster(usable) {
+                unplaced.entry(cluster).or_default().push_back(entries);
+            }
         }
     }
     let (mut priorities, mut borrowed) = (Vec::new(), BTreeSet::new());
@@ -142,6 +145,20 @@ fn is_usable(entry: &PlannedLocality, stable: &Plan) -> bool {
         Reason::Drained { .. } | Reason::DrainedButLast { .. } => in_use(stable).any(is_leaving),
         _ => true,
     }
+}
+
+/// Whether the stable backend still uses other zones of that cluster after an outage of the zone of `entry`. Only its calls can
+/// show that the zone works. A canary that is on a ramp of its own returns with it.
+fn is_ahead(entry: &PlannedLocality, stable: &Plan) -> bool {
+    let is_away = |it: &PlannedLocality| match it.because {
+        Reason::HeldDown => it.share == 0.0,
+        Reason::Ramping { from, to } => {
+            from == 0.0 && it.share < to / 2.0 && !matches!(entry.because, Reason::Ramping { .. })
+        }
+        _ => false,
+    };
+    stable.priorities.iter().flatten().any(|it| it.locality == entry.locality && is_away(it))
+        && in_use(stable).any(|it| it.locality.cluster == entry.locality.cluster && !is_away(it))
 }
 
 /// Whether the stable backend has ready pods in `locality`, but has moved most calls to other zones of that cluster.

@@ -115,6 +115,25 @@ fn a_canary_leaves_the_zone_that_the_stable_backend_avoids() {
 }
 
 #[test]
+fn a_canary_waits_for_the_stable_backend_to_return_unless_it_has_no_other_zone() {
+    let main = |first: &'static [&'static str]| [("e1", first), ("e2", &["10.0.0.2:80"][..])];
+    let both: Zones<'_> = &[("e1", &["10.0.1.1:80"]), ("e2", &["10.0.1.2:80"])];
+    let [home, away] = ["0 e1/east-a 100% 10.0.1.1:80", "0 e2/east-a 100% 10.0.1.2:80"];
+    for (next, meanwhile) in [(both, away), (&both[..1], home)] {
+        let mut world = world(&main(&["10.0.0.1:80"]), next);
+        let via = Some(Via { dialed: ServicePort { service: service("cart.shop"), port: 80 }, served: false });
+        let _stable = world.core.watch(Call { via, ..query("main.shop", "e1/east-a").into() }, world.now);
+        world.local("main.shop", &main(&["10.0.0.1:80!"]));
+        assert_eq!(canary(&mut world)[0], home);
+        world.local("main.shop", &main(&["10.0.0.1:80"]));
+        for (wait, expected) in [(0, meanwhile), (55, meanwhile), (10, home)] {
+            world.wait(seconds(wait));
+            assert_eq!(canary(&mut world)[0], expected, "{wait} s later");
+        }
+    }
+}
+
+#[test]
 fn a_canary_keeps_a_healthy_zone_while_its_region_is_short_of_pods() {
     let main: Zones<'_> = &[("e1", &["10.0.0.1:80", "10.0.0.2:80!"]), ("e2", &["10.0.0.3:80"])];
     let mut world = world(main, &[("e2", &["10.0.1.1:80"])]);
