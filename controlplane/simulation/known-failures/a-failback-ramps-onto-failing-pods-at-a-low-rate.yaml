@@ -1,5 +1,5 @@
 # CallsSucceed: a failback ramps onto a zone that fails every call. Its first 5% are 2.5 calls a second, too few for a verdict within 2 s.
-seed: 359363
+seed: 1
 clusters:
   - {"region":0,"replicas":3,"voter":true,"network":0,"one_zone":true}
   - {"region":1,"replicas":1,"voter":true,"network":0}

@@ -15,3 +15,4 @@ steps:
   - {"wait":0,"event":"Settle"}
   - {"wait":5,"event":{"Port":{"service":"pay.bank","cluster":1,"target":null}}}
   - {"wait":12,"event":{"Pods":{"service":"pay.bank","scope":{"Cluster":0},"state":"Failing"}}}
+  - {"wait":25,"event":"Settle"}
