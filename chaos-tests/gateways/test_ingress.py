@@ -33,6 +33,28 @@ class Ingress(Lab):
         self.gateway([{"name": "web", "port": port, "protocol": "HTTP"}], [HOST, "::1"])
         self.until(lambda: [self.fetch(f"{host}:{port}") for host in (HOST, "[::1]")])
 
+    def test_explain_shows_each_route_with_its_plan(self):
+        explain = "explain gateway=shop/edge --from east-a"
+        self.assertIn("east serves no Gateway `shop/edge`", self.portolan(explain, check=False))
+        moved = {"type": "RequestRedirect", "requestRedirect": {"hostname": "example.org"}}
+        halves = [{"name": "cart", "port": 80}, {"name": "missing", "port": 80}]
+        rules = [
+            {"matches": [{"path": {"value": "/old"}}], "filters": [moved]},
+            {"matches": [{"queryParams": [{"name": "beta", "value": "1"}]}], "backendRefs": halves},
+        ]
+        self.write("east/route.json", gateway_object("HTTPRoute", "cart", parentRefs=[{"name": "edge"}], rules=rules))
+        self.gateway()
+        self.until(lambda: self.assertEqual({self.curl(f"{HOST}:8080/?beta=1")[0] for _ in range(20)}, {200, 500}))
+        self.assertEqual(self.curl(f"{HOST}:8080/old")[0], 302)
+        self.assertRegex(
+            self.portolan(explain),
+            r"^Port 8080, host \*: path under /old\n  100% redirected\n\n"
+            r'Port 8080, host \*: query parameter beta = "1"\n'
+            r"  50% to cart.shop, in this cluster only\n.*\n.*east-a.* 1/1 .*\n  50% fail: the backend is missing",
+        )
+        self.assertIn("did you mean `shop/edge`?", self.portolan("explain gateway=shop/egde --from east-a", check=False))
+        self.assertIn("ask that of west", self.portolan("explain gateway=shop/edge --from west-a", check=False))
+
     def test_the_app_protocol_grpc_means_http2(self):
         self.write("east/route.json", route(8080))
         self.gateway()

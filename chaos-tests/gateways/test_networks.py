@@ -2,7 +2,9 @@
 
 import json
 import shutil
+import signal
 import ssl
+import time
 from datetime import UTC, datetime, timedelta
 
 from lab import ENVOYS, PLANES, ZONES, Lab, Stream, call, calls
@@ -204,6 +206,34 @@ class Networks(Lab):
         self.expect(channel, *WEST)
         self.until(lambda: self.assertNotIn(reason, self.portolan("status")))
 
+    def test_a_frozen_envoy_of_a_hand_written_gateway_is_left_out(self):
+        zones = ("west-a", "west-b")
+        self.write_topology({"west": [f"{ENVOYS[zone]}:15443" for zone in zones]})
+        self.write("west/cart.json", service("cart.shop", [self.pod("west-a")]))
+        self.write("east/cart.json", [])
+        objects = []
+        for zone in zones:
+            spec = EDGE["spec"] | {"addresses": [{"value": ENVOYS[zone]}]}
+            objects.append(gateway_object("Gateway", zone, **spec))
+            objects.append(gateway_object("GRPCRoute", zone, parentRefs=[{"name": zone}], rules=TO_CART))
+        self.write("west/edge.json", objects)
+        for cluster in PLANES:
+            self.start_plane(cluster)
+        for zone in zones:
+            self.start_envoy(zone, "client", f"--gateway=shop/{zone}")
+        channel, frozen = self.dial("xds:///cart.shop"), f"{ENVOYS['west-b']}:15443"
+        self.expect(channel, "west-a:grpc")
+        self.until(lambda: self.assertTrue(self.metric(f"{ENVOYS['west-b']}:9901/stats", r"listener\.127.*\.downstream_cx_destroy:")))
+
+        self.processes["west-b"].send_signal(signal.SIGSTOP)
+        self.until(lambda: self.assertIn(f"at {frozen} does not answer", self.portolan("status")), 15)
+        self.assertNotIn(frozen, self.portolan("endpoints cart.shop"))
+        with self.no_failed_call(channel):
+            time.sleep(2)
+            self.processes["west-b"].send_signal(signal.SIGCONT)
+            self.until(lambda: self.assertIn(frozen, self.portolan("endpoints cart.shop")))
+        self.assertNotIn("gateway_silent", self.portolan("status -o json"))
+
     def test_a_hand_written_gateway_is_used_for_what_it_routes(self):
         self.write_topology({"west": [f"{ENVOYS['west-a']}:15443"]})
         self.write("east/cart.json", service("cart.shop", [self.pod("east-a")]))
@@ -234,6 +264,9 @@ class Networks(Lab):
         self.expect(channel, "west-a:grpc")
         self.until(lambda: self.assertIn(note, self.portolan("status")))
         self.assertIn(note, self.portolan("what-if --lose cluster=east --service cart.shop", check=False))
+        for dialed, cluster in (("cart", "east"), ("cart.shop:8080", "west")):
+            plan = json.loads(self.portolan(f"explain cart.shop --from east-a --dialed {dialed} -o json"))["plan"]
+            self.assertEqual({it["locality"]["cluster"] for it in plan["priorities"][0]}, {cluster})
         self.write("east/cart.json", service("cart.shop", self.pods[2:], ports=["grpc"]))
         unmatched = "dials a name that a gateway's routes do not match"
         with self.no_failed_call(short):

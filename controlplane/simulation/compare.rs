@@ -5,13 +5,14 @@ use std::rc::Rc;
 
 use serde_json::Value;
 
+use crate::documents::ingress;
 use crate::history::{Drain, Event, Locality, Name, PORTS, PodState, Scope, Stop};
 use crate::oracle::rules::{Rules, list};
 use crate::oracle::{Invariant, REACTION, Violation};
 use crate::run::Run;
 use crate::system::balancer::{Shares, configured};
 use crate::system::client::Client;
-use crate::system::replica::Shown;
+use crate::system::replica::{Response, Shown};
 
 /// The longest hold-down and ramp, and the longest recovery of a path.
 const SETTLING_SECONDS: u64 = 900;
@@ -92,26 +93,40 @@ impl Run {
     }
 
     /// Asks the client's own replica: only that has its ramps and hold-downs.
-    fn explain(&mut self, client: &Client, service: &str) -> Result<Option<Value>, Violation> {
+    fn ask_about(&mut self, client: &Client, subject: &str, more: &str) -> Result<Option<Response>, Violation> {
         let Some(replica) = self.system.serving(client).cloned() else { return Ok(None) };
         let (call, zone) = (&client.call, client.locality.zone_name());
-        let line = format!("GET explain/{service}:{}?from={zone}&cluster=c{}", PORTS[call.port].1, call.cluster);
-        if !self.system.world.lock().files[call.cluster].lists_zone(client.locality) || self.is_unmatched(client) {
+        let line = format!("GET explain/{subject}?from={zone}&cluster=c{}{more}", call.cluster);
+        if !self.system.world.lock().files[call.cluster].lists_zone(client.locality) {
             return Ok(None);
         }
-        let response = self.ask(&replica, &line, "")?;
-        Ok(response.filter(|(status, _)| *status == 200 && self.shown(client).is_some()).map(|(_, body)| body))
+        Ok(self.ask(&replica, &line, "")?.filter(|_| self.shown(client).is_some()))
+    }
+
+    fn explain(&mut self, client: &Client, service: &str) -> Result<Option<Value>, Violation> {
+        let call = &client.call;
+        let is_dialed = service == call.service && call.name != Name::Ingress;
+        let dialed = if is_dialed { format!("&dialed={}", call.dialed()) } else { String::new() };
+        let response = self.ask_about(client, &format!("{service}:{}", PORTS[call.port].1), &dialed)?;
+        Ok(response.filter(|(status, _)| *status == 200).map(|(_, body)| body))
+    }
+
+    /// A gateway that is not found has no plan, so its Envoy must be served none.
+    fn explain_ingress(&mut self, client: &Client) -> Result<Option<Value>, Violation> {
+        let subject = format!("gateway/{}", ingress(&client.call.service, client.call.port));
+        let response = self.ask_about(client, &subject, "")?;
+        Ok(response.filter(|(status, _)| matches!(status, 200 | 404)).map(|(_, body)| body))
     }
 
     pub fn check_explain(&mut self) -> Result<(), Violation> {
-        // `explain` describes a service's own routes, which an ingress gateway does not follow.
-        let is_described = |it: &Rc<Client>| {
-            it.call.name != Name::Ingress || !self.system.world.lock().routes.contains_key(&it.call.service)
-        };
-        for client in Vec::from_iter(self.federated_clients().into_iter().filter(is_described)) {
+        for client in self.federated_clients() {
             // `explain` is a second old when it is compared, so the two may differ for as long as a ramp lasts.
             self.eventually(Invariant::Explain, 150, |run| {
-                let Some(explained) = run.explain(&client, &client.call.service)? else { return Ok(None) };
+                let explained = match client.call.name {
+                    Name::Ingress => run.explain_ingress(&client)?,
+                    _ => run.explain(&client, &client.call.service)?,
+                };
+                let Some(explained) = explained else { return Ok(None) };
                 let mut shares = Shares::new();
                 for (share, plan) in plans(&explained) {
                     for entry in list(&plan["priorities"][0]).iter().filter(|entry| entry["unhealthy"] != true) {
@@ -194,11 +209,6 @@ impl Run {
 
     fn tolerance(&self, client: &Client) -> f64 {
         if self.has_capacity(client) { TOLERANCE + DEAD_BAND } else { TOLERANCE }
-    }
-
-    /// Whether `client` dials a name that a hand-written gateway does not route. `explain` takes no name.
-    fn is_unmatched(&self, client: &Client) -> bool {
-        client.call.name == Name::Short && self.system.world.lock().clusters.iter().any(|it| it.hand_written)
     }
 
     /// Where the calls to the service of `client` go from its zone, under all names.

@@ -37,6 +37,7 @@ tests:
       - {series: 'portolan_problems{kind="policy_diverged"}', values: 0 1 0x18}
       - {series: 'portolan_problems{kind="policy_data_lost"}', values: 0 1 0x18}
       - {series: 'portolan_problems{kind="network_unreachable"}', values: 0 1 0x18}
+      - {series: 'portolan_problems{kind="gateway_silent"}', values: 0 1 0x18}
       - {series: 'portolan_replica_reachable{instance="a", replica="restarting"}', values: 1 0 0 1x17}
       - {series: 'portolan_replica_reachable{instance="a", replica="cut-off"}', values: 0x20}
       - {series: 'portolan_replica_reachable{instance="b", replica="cut-off"}', values: 1x20}
@@ -79,6 +80,7 @@ tests:
       - {series: 'portolan_problems{kind="policy_diverged"}', values: 1x20}
       - {series: 'portolan_problems{kind="policy_data_lost"}', values: 1x20}
       - {series: 'portolan_problems{kind="network_unreachable"}', values: 1x20}
+      - {series: 'portolan_problems{kind="gateway_silent"}', values: 1x20}
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 15m
@@ -109,6 +111,7 @@ tests:
           - {labels: '{alertname="PortolanPolicyDiverged"}', value: 1}
           - {labels: '{alertname="PortolanPolicyDataLost"}', value: 1}
           - {labels: '{alertname="PortolanNetworkUnreachable"}', value: 1}
+          - {labels: '{alertname="PortolanGatewaySilent"}', value: 1}
   - name: each connection between gateways that closes with open calls fires for five minutes
     interval: 1m
     input_series:

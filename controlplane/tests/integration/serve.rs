@@ -189,6 +189,13 @@ async fn invalid_queries_are_answered_with_a_fix() {
         ("/api/v1/explain/a.shop?from=w1&cluster=east-a", 400, "cluster `east-a` does not span the zone `w1`"),
         ("/api/v1/explain/a.shop", 400, "the client's zone is required: add `from`, such as ?from=e1"),
         ("/api/v1/explain/a?from=e1", 400, "`a` is not a service: expected SERVICE.NAMESPACE, such as `checkout.shop`"),
+        (
+            "/api/v1/explain/a.shop?from=e1&dialed=b",
+            400,
+            "`b` is no other spelling of that name; expected one such as `a`, or explain `b.shop` itself",
+        ),
+        ("/api/v1/explain/gateway/shop/edge?from=e1", 404, "east-a serves no Gateway `shop/edge`"),
+        ("/api/v1/explain/gateway/shop/Edge?from=e1", 400, "`shop/Edge`: expected NAMESPACE/NAME, such as shop/edge"),
         ("/api/v1/explain/cluster/east-b", 404, "unknown cluster `east-b`; did you mean `east-a`?"),
     ] {
         let (found, body) = get(admin, path).await;

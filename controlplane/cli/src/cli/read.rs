@@ -4,6 +4,8 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 use clap::Args;
+use portolan_core::gateway::objects::ObjectName;
+use portolan_server::admin::ingress::GatewayExplained;
 use portolan_server::admin::model::{
     Clients, ClusterExplained, Endpoints, Explained, Extended, Loads, LoadsCoverage, PlanBasis, Status,
 };
@@ -105,17 +107,20 @@ impl LoadsOf {
 
 #[derive(Debug, Args)]
 pub(super) struct Explain {
-    /// A service, such as checkout.shop, or cluster=NAME
+    /// A service, such as checkout.shop; gateway=NAMESPACE/NAME; or cluster=NAME
     #[arg(value_parser = subject)]
     what: Subject,
-    /// The client's zone, or REGION:ZONE; required for a service
+    /// The client's zone, or REGION:ZONE; required for a service or gateway
     #[arg(long, value_name = "ZONE")]
     from: Option<String>,
     /// The client's cluster, if several clusters span the zone
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
+    /// The name that a gRPC client dials, such as checkout. Hand-written gateways may route only some
+    #[arg(long, value_name = "NAME")]
+    dialed: Option<String>,
     /// Instead, save the input of the last minutes' path health decisions, for a bug report
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["from", "cluster"])]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["from", "cluster", "dialed"])]
     record: Option<PathBuf>,
     #[command(flatten)]
     read: Read,
@@ -125,6 +130,7 @@ pub(super) struct Explain {
 #[derive(Debug, Clone)]
 enum Subject {
     Service(String),
+    Gateway(ObjectName),
     Cluster(ClusterName),
 }
 
@@ -141,9 +147,12 @@ fn subject(text: &str) -> Result<Subject, String> {
     if !text.contains('=') {
         return service(text).map(Subject::Service);
     }
+    if let Some(name) = text.strip_prefix("gateway=") {
+        return name.parse().map(Subject::Gateway);
+    }
     match text.parse::<Scope>() {
         Ok(Scope::Cluster(name)) => Ok(Subject::Cluster(name)),
-        Ok(_) => Err("expected a service or cluster=NAME".to_owned()),
+        Ok(_) => Err("expected a service, gateway=NAMESPACE/NAME or cluster=NAME".to_owned()),
         Err(error) => Err(error.to_string()),
     }
 }
@@ -152,8 +161,15 @@ impl Explain {
     pub(super) fn run(&self) -> Result<(), Failure> {
         let service = match &self.what {
             Subject::Service(service) => service,
-            Subject::Cluster(_) if self.record.is_some() => {
+            Subject::Gateway(_) | Subject::Cluster(_) if self.record.is_some() => {
                 return Err(Failure::Usage("--record needs a service, such as checkout.shop".into()));
+            }
+            Subject::Gateway(_) | Subject::Cluster(_) if self.dialed.is_some() => {
+                return Err(Failure::Usage("--dialed needs a service, such as checkout.shop".into()));
+            }
+            Subject::Gateway(name) => {
+                let path = format!("/api/v1/explain/gateway/{name}");
+                return self.read.show::<GatewayExplained>(&path, self.client()?, render::explain_gateway);
             }
             Subject::Cluster(name) => {
                 let path = format!("/api/v1/explain/cluster/{name}");
@@ -172,16 +188,18 @@ impl Explain {
             output::print(&format!("saved {steps} steps of {service} to {}\n", file.display()));
             return Ok(());
         }
+        let path = format!("/api/v1/explain/{service}");
+        let parameters = self.client()?.with("dialed", self.dialed.as_ref());
+        self.read.show::<Extended<Explained, PlanBasis>>(&path, parameters, render::explain)
+    }
+
+    /// The parameters that say where the client is.
+    fn client(&self) -> Result<Parameters, Failure> {
         if self.from.is_none() {
             let zones = self.zones().map(|zones| format!("; {zones}")).unwrap_or_default();
             return Err(Failure::Usage(format!("the client's zone is required: add --from ZONE{zones}")));
         }
-        let parameters = Parameters::default().with("from", self.from.as_ref()).with("cluster", self.cluster.as_ref());
-        self.read.show::<Extended<Explained, PlanBasis>>(
-            &format!("/api/v1/explain/{service}"),
-            parameters,
-            render::explain,
-        )
+        Ok(Parameters::default().with("from", self.from.as_ref()).with("cluster", self.cluster.as_ref()))
     }
 
     /// Names the zones of the client's cluster, if the control plane answers.

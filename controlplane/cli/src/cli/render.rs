@@ -18,6 +18,7 @@ use portolan_server::admin::words::{age, state};
 use portolan_server::feedback::paths::percent;
 use portolan_topology::plan::{Carries, Plan, PlannedLocality};
 use portolan_topology::service::Health;
+pub(super) use routes::explain_gateway;
 
 use super::format::table;
 

@@ -13,6 +13,9 @@ use tokio::sync::watch;
 /// How often names are looked up again.
 const REFRESH: Duration = Duration::from_secs(30);
 
+/// The addresses of each entry in the topology's `gateways`.
+pub(super) type Resolved = BTreeMap<String, Vec<SocketAddr>>;
+
 /// The gateways that may be needed: those of the clusters on other networks. Siblings' clients share our network.
 fn needed(topology: &Topology, own: &ClusterName) -> BTreeSet<String> {
     let network = topology.cluster(own).map(|cluster| &cluster.network);
@@ -25,7 +28,7 @@ pub(super) async fn run(
     own: ClusterName,
     net: Arc<dyn Net>,
     mut topology: watch::Receiver<Arc<Topology>>,
-    resolved: watch::Sender<Arc<BTreeMap<String, Vec<SocketAddr>>>>,
+    resolved: watch::Sender<Arc<Resolved>>,
 ) {
     loop {
         let names = needed(&topology.borrow_and_update(), &own);

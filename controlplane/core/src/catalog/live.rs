@@ -3,6 +3,7 @@
 //! Readers hold the lock only to take a snapshot, or an excerpt of one service, and compute without it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,6 +29,7 @@ use super::core::{Core, Explanation, Hold, Listed, MovingPlans, PlanKey, Subscri
 use super::distinct::Duplicate;
 use super::drain_history::DrainHistory;
 use super::findings::{Controls, Findings};
+use super::gateway_probes::{Prober, Target};
 use super::lost_policy::Residencies;
 use super::memory::{Last, logged};
 use super::model::Inputs;
@@ -84,6 +86,7 @@ pub struct LiveCatalog {
     asked: Notify,
     /// Wakes the writer when persisted state may have changed.
     unsaved: Notify,
+    silent_gateways: watch::Sender<BTreeSet<Target>>,
     disk: Arc<dyn Disk>,
 }
 
@@ -138,6 +141,7 @@ impl LiveCatalog {
             last: Mutex::new(last),
             asked: Notify::new(),
             unsaved: Notify::new(),
+            silent_gateways: watch::Sender::default(),
             disk,
         })
     }
@@ -151,9 +155,16 @@ impl LiveCatalog {
     /// Explains the plan that is or would be served for `query`. `None` if the name does not resolve.
     #[must_use]
     pub fn explain(&self, query: &Query) -> Option<Explanation> {
+        self.explain_call(&query.clone().into())
+    }
+
+    /// Like [`LiveCatalog::explain`], for any call.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn explain_call(&self, call: &Call) -> Option<Explanation> {
         let now = self.clock.now();
-        let excerpt = self.read(|core| core.excerpt_for(query.clone(), now))?;
-        excerpt.explain(query, now)
+        let excerpt = self.read(|core| core.excerpt_for(call.clone(), now))?;
+        excerpt.explain(call, now)
     }
 
     /// The port and the available endpoints for `query`. `None` if the name does not resolve.
@@ -232,6 +243,12 @@ impl LiveCatalog {
     #[doc(hidden)]
     pub fn networks(&self) -> Arc<Networks> {
         self.core.lock().inputs().networks.clone()
+    }
+
+    /// The addresses of other clusters' hand-written gateways that are not served, because they do not answer probes.
+    #[doc(hidden)]
+    pub fn silent_gateways(&self) -> BTreeSet<(ClusterName, SocketAddr)> {
+        self.silent_gateways.borrow().clone()
     }
 
     /// Replaces the state of the gateways between networks, and replans the affected services.
@@ -346,7 +363,18 @@ impl LiveCatalog {
         shutdown: CancellationToken,
     ) {
         *self.remote_changes.lock() = remote;
-        let (resolved, mut gateways) = watch::channel(Arc::default());
+        let (resolved, (served, mut gateways)) = (watch::Sender::default(), watch::channel(Arc::default()));
+        let catalog = self.clone();
+        let prober = Prober {
+            own: self.cluster.clone(),
+            net: net.clone(),
+            topology: streams.topology.clone(),
+            networks: move || catalog.networks(),
+            resolved: resolved.subscribe(),
+            served,
+            silent: self.silent_gateways.clone(),
+        };
+        let _prober = Tasks::current().spawn_finite("gateway address probes", prober.run());
         let resolver = gateways::run(self.cluster.clone(), net, streams.topology.clone(), resolved);
         let _resolver = Tasks::current().spawn_finite("gateway resolver", resolver);
         // The writer is a separate task, so that a hung volume does not delay updates.

@@ -21,6 +21,7 @@ mod endpoints;
 pub mod exports;
 #[doc(hidden)]
 pub mod findings;
+mod gateway_probes;
 mod gateways;
 mod inputs;
 mod live;

@@ -7,14 +7,19 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
 use axum::routing::get;
 use axum::{Json, Router};
+use portolan_core::catalog::call::Leg;
+use portolan_core::catalog::model::Served;
 use portolan_core::catalog::served::Query;
+use portolan_core::gateway::objects::ObjectName;
 use portolan_core::policy::Refusal;
+use portolan_core::policy::refusal::Class;
 use portolan_topology::diagnostic::{nearest, one_of};
 use portolan_topology::names::{ClusterName, Locality};
 use portolan_xds::resources::target::Target;
 use serde::Deserialize;
 
 use super::Admin;
+use super::ingress::{self, GatewayExplained};
 use super::model::{
     Clients, ClusterExplained, Endpoints, EndpointsOf, Explained, Extended, Loads, LoadsCoverage, PlanBasis,
     ServiceTotals, Services, Status,
@@ -30,6 +35,7 @@ pub(super) fn router(admin: Arc<Admin>) -> Router {
         .route("/api/v1/explain/{service}", get(explain))
         .route("/api/v1/recordings/{service}", get(recording))
         .route("/api/v1/explain/cluster/{name}", get(explain_cluster))
+        .route("/api/v1/explain/gateway/{namespace}/{name}", get(explain_gateway))
         .with_state(admin)
 }
 
@@ -52,6 +58,15 @@ pub(super) struct From {
     from: Option<String>,
     /// The client's cluster, if several clusters span the zone.
     cluster: Option<String>,
+}
+
+/// [`From`], and the name that the client dials.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Caller {
+    from: Option<String>,
+    cluster: Option<String>,
+    dialed: Option<String>,
 }
 
 async fn endpoints(
@@ -89,18 +104,21 @@ async fn loads(
 pub(super) async fn explain(
     State(admin): State<Arc<Admin>>,
     Path(service): Path<String>,
-    Parameters(from): Parameters<From>,
+    Parameters(Caller { from, cluster, dialed }): Parameters<Caller>,
 ) -> Result<Json<Extended<Explained, PlanBasis>>, Refusal> {
-    if from.from.is_none() {
-        let zone = admin.topology.borrow().zone_references().into_iter().next().unwrap_or_default();
-        return Err(Refusal::invalid(format!("the client's zone is required: add `from`, such as ?from={zone}")));
-    }
+    let from = From { from, cluster };
+    admin.require_zone(&from)?;
     let query = admin.query(&service, &from)?;
-    let explained = admin.catalog.explain(&query).ok_or_else(|| admin.unknown_service(&service, &query))?;
+    let is_unmatched = dialed.as_ref().map_or(Ok(false), |dialed| admin.is_unmatched(&query, dialed))?;
+    let leg = Leg { query: query.clone(), routed: None, pod_cluster: None, is_unmatched };
+    let explained = admin.catalog.explain_call(&leg.call()).ok_or_else(|| admin.unknown_service(&service, &query))?;
     let routes = admin.xds.services().routes(&query.service).filter(|_| query.client.cluster == admin.cluster);
     let routes = routes.as_ref().and_then(|routes| routes.of(explained.port, query.scope)).unwrap_or_default();
-    let rules = super::routes::explain(&admin.catalog, &query, &routes);
-    let extension = PlanBasis { rules, ..admin.basis(&query, explained.port) };
+    let rules = super::routes::explain(&admin.catalog, &leg, &routes);
+    let mut extension = PlanBasis { rules, ..admin.basis(&query, explained.port) };
+    extension.notes.extend(dialed.filter(|_| is_unmatched).map(|dialed| {
+        format!("a hand-written gateway does not route `{dialed}`, so its calls use none; the loads are those of routed names")
+    }));
     let base = Explained {
         routes: routes.len(),
         service: query.service,
@@ -138,7 +156,56 @@ async fn explain_cluster(
     })
 }
 
+async fn explain_gateway(
+    State(admin): State<Arc<Admin>>,
+    Path((namespace, name)): Path<(String, String)>,
+    Parameters(from): Parameters<From>,
+) -> Result<Json<GatewayExplained>, Refusal> {
+    let gateway: ObjectName = format!("{namespace}/{name}").parse().map_err(Refusal::invalid)?;
+    admin.require_zone(&from)?;
+    let (client, own) = (admin.client(&from)?, &admin.cluster);
+    if client.cluster != *own {
+        let error = format!("this control plane knows only the gateways of {own}; ask that of {}", client.cluster);
+        return Err(Refusal::invalid(error));
+    }
+    let unknown = |why: &str| {
+        let error =
+            format!("the routes of `{gateway}` are not known here: {why}. Its Envoys keep those that they have");
+        Refusal::new(Class::Unavailable, "GatewayUnknown", error)
+    };
+    let all = admin.xds.gateways().all().ok_or_else(|| unknown("the source has not listed the Gateways yet"))?;
+    let Some(resources) = all.get(&gateway) else {
+        let names = Vec::from_iter(all.keys().map(ToString::to_string));
+        let hint = meant(&gateway.to_string(), names.iter().map(String::as_str));
+        return Err(Refusal::not_found(format!("{own} serves no Gateway `{gateway}`{hint}")));
+    };
+    let resources = resources.as_ref().ok_or_else(|| unknown("it is rejected, and `portolan status` says why"))?;
+    Ok(Json(ingress::explain(&admin.catalog, gateway.to_string(), resources, client)))
+}
+
 impl Admin {
+    fn require_zone(&self, from: &From) -> Result<(), Refusal> {
+        if from.from.is_some() {
+            return Ok(());
+        }
+        let zone = self.topology.borrow().zone_references().into_iter().next().unwrap_or_default();
+        Err(Refusal::invalid(format!("the client's zone is required: add `from`, such as ?from={zone}")))
+    }
+
+    /// Whether a gRPC client that dials the service of `query` as `dialed` gets the plan without hand-written gateways.
+    fn is_unmatched(&self, query: &Query, dialed: &str) -> Result<bool, Refusal> {
+        let target = self.xds.services().resolve(dialed, Some(query.service.namespace())).map_err(Refusal::invalid)?;
+        if (&target.name.service, target.name.scope) != (&query.service, query.scope) || target.host.is_some() {
+            return Err(Refusal::invalid(format!(
+                "`{dialed}` is no other spelling of that name; expected one such as `{}`, or explain `{}` itself",
+                query.service.name(),
+                target.name
+            )));
+        }
+        let Served::Present(served) = self.catalog.preview(&query.clone().into()) else { return Ok(false) };
+        Ok(target.dialed_as(dialed, &served.policy).is_unmatched)
+    }
+
     /// The query for `service` of a client in this cluster.
     pub(super) fn own_query(&self, service: &str) -> Result<Query, Refusal> {
         self.query(service, &From { from: None, cluster: None })

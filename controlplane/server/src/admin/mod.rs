@@ -13,6 +13,8 @@ mod failover_demand;
 mod health;
 mod incidents;
 #[doc(hidden)]
+pub mod ingress;
+#[doc(hidden)]
 pub mod liveness;
 mod loads;
 mod metrics;

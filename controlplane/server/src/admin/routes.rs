@@ -1,11 +1,11 @@
 //! The part of `explain` that shows a service's routes: each rule's split, and each backend's plan.
 
 use portolan_core::catalog::LiveCatalog;
-use portolan_core::catalog::call::{self, Part};
+use portolan_core::catalog::call::{self, Leg, Part};
 use portolan_core::catalog::model::Served;
-use portolan_core::catalog::served::{NameScope, Query};
-use portolan_core::gateway::plan::{Matching, PathMatch, ServiceRoute};
-use portolan_topology::names::ServicePort;
+use portolan_core::catalog::served::NameScope;
+use portolan_core::gateway::plan::{Matching, PathMatch, ServiceRoute, TextMatch};
+use portolan_topology::names::{Locality, ServicePort};
 use portolan_topology::plan::Plan;
 use serde::{Deserialize, Serialize};
 
@@ -63,25 +63,30 @@ impl BackendShown {
     }
 }
 
-pub(super) fn explain(catalog: &LiveCatalog, query: &Query, routes: &[&ServiceRoute]) -> Vec<RuleShown> {
+pub(super) fn explain(catalog: &LiveCatalog, dialed: &Leg, routes: &[&ServiceRoute]) -> Vec<RuleShown> {
     let rule = |route: &&ServiceRoute| {
-        let Served::Present(service) = catalog.preview(&query.clone().into()) else { return None };
-        let parts = call::resolve(query, &service, &route.backends(), &mut |call| catalog.preview(call));
+        let Served::Present(service) = catalog.preview(&dialed.call()) else { return None };
+        let parts = call::resolve_leg(dialed, &service, &route.backends(), &mut |call| catalog.preview(call));
         let sum: f64 = parts.iter().map(|part| f64::from(part.weight)).sum();
-        let backend = |Part { leg, weight, served }| BackendShown {
-            share: f64::from(weight) / sum,
-            stay_within: if let Served::Present(it) = &served { it.policy.describe_stay(&query.client) } else { None },
-            plan: if let Served::Present(served) = served { Some(served.plan.to_plan()) } else { None },
-            cluster_local: leg.as_ref().is_some_and(|leg| leg.query.scope == NameScope::Cluster),
-            follows: leg.and_then(|leg| leg.routed?.stable),
-        };
-        let backends = parts.into_iter().filter(|part| part.weight > 0).map(backend).collect();
+        let backends =
+            parts.into_iter().filter(|part| part.weight > 0).map(|it| shown(it, sum, &dialed.query.client)).collect();
         Some(RuleShown { matches: describe(&route.plan.matching), backends })
     };
     routes.iter().filter_map(rule).collect()
 }
 
-fn describe(matching: &Matching) -> String {
+/// `sum` is that of the rule's weights.
+pub(super) fn shown(Part { leg, weight, served }: Part, sum: f64, client: &Locality) -> BackendShown {
+    BackendShown {
+        share: f64::from(weight) / sum,
+        stay_within: if let Served::Present(it) = &served { it.policy.describe_stay(client) } else { None },
+        plan: if let Served::Present(served) = served { Some(served.plan.to_plan()) } else { None },
+        cluster_local: leg.as_ref().is_some_and(|leg| leg.query.scope == NameScope::Cluster),
+        follows: leg.and_then(|leg| leg.routed?.stable),
+    }
+}
+
+pub(super) fn describe(matching: &Matching) -> String {
     let path = match &matching.path {
         PathMatch::Prefix(prefix) if prefix.is_empty() => None,
         PathMatch::Prefix(prefix) => Some(format!("path under {prefix}")),
@@ -89,9 +94,11 @@ fn describe(matching: &Matching) -> String {
         PathMatch::Regex(pattern) => Some(format!("path matching {pattern:?}")),
     };
     let method = matching.method.iter().map(|method| format!("method {method}"));
-    let headers = matching.headers.iter().map(|header| {
-        format!("header {} {} {:?}", header.name, if header.regex { "matching" } else { "=" }, header.value)
-    });
-    let conditions: Vec<_> = path.into_iter().chain(method).chain(headers).collect();
+    let text = |kind: &str, it: &TextMatch| {
+        format!("{kind} {} {} {:?}", it.name, if it.regex { "matching" } else { "=" }, it.value)
+    };
+    let headers = matching.headers.iter().map(|it| text("header", it));
+    let parameters = matching.query.iter().map(|it| text("query parameter", it));
+    let conditions: Vec<_> = path.into_iter().chain(method).chain(headers).chain(parameters).collect();
     if conditions.is_empty() { "any call".to_owned() } else { conditions.join(", ") }
 }

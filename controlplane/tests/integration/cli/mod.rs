@@ -103,7 +103,7 @@ fn wrong_usage_is_status_2_with_the_fix() {
         fails(at, &[command, "shop/checkout"], 2, "`shop/checkout` is not a service: expected SERVICE.NAMESPACE");
     }
     fails(at, &["explain", "cluster=east-a", "--record", "r.json"], 2, "--record needs a service");
-    fails(at, &["explain", "region=east"], 2, "expected a service or cluster=NAME");
+    fails(at, &["explain", "region=east"], 2, "expected a service, gateway=NAMESPACE/NAME or cluster=NAME");
     fails(at, &["drain", "us-east", "--reason", "x"], 2, "expected region=NAME, cluster=NAME or zone=NAME");
 }
 

@@ -83,7 +83,7 @@ impl Target {
     }
 
     /// The target of the Listener `asked`, whose name gRPC sends as the authority of its calls.
-    pub(super) fn dialed_as(&self, asked: &str, policy: &Effective) -> Self {
+    pub fn dialed_as(&self, asked: &str, policy: &Effective) -> Self {
         let host = Hostname::Exactly(split_port(split_prefix(asked).1).0.to_ascii_lowercase());
         let matches = |name: &String| Hostname::read(Some(name)).is_ok_and(|it| it.covers(&host));
         Self { is_unmatched: !policy.gateway_hostnames.iter().all(|names| names.iter().any(matches)), ..self.clone() }

@@ -212,6 +212,13 @@ groups:
         annotations:
           summary: "The clients of {{ $labels.instance }} cannot fail over to a cluster on another network."
           runbook_url: docs/monitoring.md#portolannetworkunreachable
+      - alert: PortolanGatewaySilent
+        expr: portolan_problems{kind="gateway_silent"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has left out a silent address of another network's gateway."
+          runbook_url: docs/monitoring.md#portolangatewaysilent
       - alert: PortolanGatewayConnectionsClosed
         # Envoy lists a counter only after its first increase.
         expr: >-

@@ -85,10 +85,10 @@ mod tests {
         for (client, watched) in [("e1/east-a", true), ("e2/east-a", false)] {
             let query = query("b.shop", client);
             let excerpt = core.excerpt_for(query.clone(), now).unwrap();
-            let explained = excerpt.explain(&query, now).unwrap();
+            let explained = excerpt.explain(&query.clone().into(), now).unwrap();
             let key = plan_key(&query.clone().into(), explained.port);
             assert_eq!(explained.watched, watched);
-            assert_eq!(Some(explained), core.explain(&query, now));
+            assert_eq!(Some(explained), core.explain(&query.clone().into(), now));
             assert_eq!(excerpt.endpoints(&query, now), core.endpoints(&query, now));
             assert_eq!(format!("{:?}", excerpt.basis(&key, now)), format!("{:?}", core.basis(&key, now)));
             let remote = &excerpt.inputs().remote;

@@ -58,10 +58,10 @@ impl Core {
         self.planner.basis(key, further_regions.unwrap_or_default(), now)
     }
 
-    /// Explains the plan that is or would be served for `query`. `None` if the name does not resolve.
-    pub(in crate::catalog) fn explain(&self, query: &Query, now: Duration) -> Option<Explanation> {
-        let Meaning::Port(port) = self.resolve(query, now) else { return None };
-        let key = plan_key(&query.clone().into(), port);
+    /// Explains the plan that is or would be served for `call`. `None` if the name does not resolve.
+    pub(in crate::catalog) fn explain(&self, call: &Call, now: Duration) -> Option<Explanation> {
+        let Meaning::Port(port) = self.resolve(&call.query, now) else { return None };
+        let key = plan_key(call, port);
         if let Some(planned) = self.plans.get(&key) {
             return Some(Explanation {
                 port,

@@ -145,7 +145,7 @@ fn a_remote_locality_is_served_once_its_list_is_here() {
     let answer = world.watch(query("a.shop", "e1/east-a"));
     assert_eq!(shown(&answer.borrow()), ["0 e1/east-a 100% 10.0.0.1:80"]);
     assert_eq!(world.wanted(), [port("a.shop")].into());
-    let explained = world.core.explain(&query("a.shop", "e1/east-a"), world.now).unwrap();
+    let explained = world.core.explain(&query("a.shop", "e1/east-a").into(), world.now).unwrap();
     assert_eq!(explained.waiting, [place("w1/west-a")].into());
     world.list("west-a", "a.shop", list(zones(&[("w1", &["10.2.0.1:80"])])));
     assert_eq!(shown(&answer.borrow()), ["0 e1/east-a 100% 10.0.0.1:80", "1 w1/west-a 0% 10.2.0.1:80"]);
@@ -440,11 +440,11 @@ fn a_drain_ends_although_the_clock_is_set_back_just_after_its_end_time() {
 fn explain_shows_what_a_client_would_get_before_any_subscribes() {
     let mut world = World::new();
     world.gossip("west-a", "a.shop", &[("w1", &["10.2.0.1:80"])]);
-    let explained = world.core.explain(&query("a.shop", "e1/east-a"), world.now).unwrap();
+    let explained = world.core.explain(&query("a.shop", "e1/east-a").into(), world.now).unwrap();
     assert!(!explained.watched);
     assert_eq!(explained.plan.priorities[0][0].locality, place("w1/west-a"));
     assert_eq!(world.wanted(), [].into(), "asking does not subscribe");
-    assert!(world.core.explain(&query("b.shop", "e1/east-a"), world.now).is_none());
+    assert!(world.core.explain(&query("b.shop", "e1/east-a").into(), world.now).is_none());
 }
 
 #[test]
@@ -452,7 +452,7 @@ fn explain_shows_exactly_what_is_served() {
     let mut world = World::new();
     world.local("a.shop", &[("e1", &["10.0.0.1:80", "10.0.0.2:80!", "10.0.0.3:80!"]), ("e2", &["10.0.0.4:80"])]);
     let answer = world.watch(query("a.shop", "e1/east-a"));
-    let explained = world.core.explain(&query("a.shop", "e1/east-a"), world.now).unwrap();
+    let explained = world.core.explain(&query("a.shop", "e1/east-a").into(), world.now).unwrap();
     assert!(explained.watched);
     assert_eq!(explained.plan, world::present(&answer.borrow()).plan.to_plan());
     assert_eq!(explained.plan.priorities[0].len(), 2, "a third of a zone cannot carry all of its load");

@@ -85,7 +85,7 @@ fn the_prediction_equals_the_plan_that_is_served_after_the_loss() {
     cart.endpoints = [(80, crate::catalog::tests::world::zones(&zones))].into();
     world.inputs.local = Arc::new(local);
     world.apply();
-    let plan = world.core.explain(&query(SERVICE, "e1/east-a"), world.now).unwrap().plan;
+    let plan = world.core.explain(&query(SERVICE, "e1/east-a").into(), world.now).unwrap().plan;
     assert_eq!(plan.priorities[0].len(), 2, "the zone spills to both others");
     for planned in &plan.priorities[0] {
         let flow = predicted.iter().find(|it| (&it.source, &it.destination) == (&plan.client, &planned.locality));
@@ -129,7 +129,7 @@ fn a_service_whose_clients_drop_calls_is_over_capacity() {
         PortFindings { port: 80, scope: NameScope::Federation, follows_estimates: true, limits, estimates: vec![] };
     let findings = Findings { ports: vec![port], ..Findings::default() };
     world.core.set_findings(vec![(cluster("east-a"), service(SERVICE), findings)], world.now);
-    assert!(world.core.explain(&query(SERVICE, "e1/east-a"), world.now).unwrap().plan.dropped() > 0.3);
+    assert!(world.core.explain(&query(SERVICE, "e1/east-a").into(), world.now).unwrap().plan.dropped() > 0.3);
 
     let outcomes = |question| {
         let cart = only(ask(&world, &question));

@@ -93,7 +93,7 @@ fn with_age(mut answer: Value, age: Duration) -> Json<Value> {
 }
 
 /// The plan or the routes, with the same wording as `portolan explain`, and the service's traffic.
-async fn explain(State(dashboard): Shared, service: Path<String>, from: Query<api::From>) -> Answer {
+async fn explain(State(dashboard): Shared, service: Path<String>, from: Query<api::Caller>) -> Answer {
     let admin = &dashboard.admin;
     let Json(Extended { base, extension }) = api::explain(State(admin.clone()), service, from).await?;
     let backend = |backend: &BackendShown| {

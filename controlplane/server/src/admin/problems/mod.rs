@@ -38,6 +38,7 @@ const CLOCK_WRONG: Kind = Kind { name: "clock_wrong", severity: Severity::Error 
 const UNKNOWN_NAME: Kind = Kind { name: "unknown_name", severity: Severity::Error };
 const BUDGET_EXCEEDED: Kind = Kind { name: "budget_exceeded", severity: Severity::Error };
 const NETWORK_UNREACHABLE: Kind = Kind { name: "network_unreachable", severity: Severity::Error };
+const GATEWAY_SILENT: Kind = Kind { name: "gateway_silent", severity: Severity::Warning };
 const POLICY_DIVERGED: Kind = Kind { name: "policy_diverged", severity: Severity::Error };
 const POLICY_DATA_LOST: Kind = Kind { name: "policy_data_lost", severity: Severity::Error };
 const ROLLOUT_REVERTED: Kind = Kind { name: "rollout_reverted", severity: Severity::Error };
@@ -55,6 +56,7 @@ pub(super) const KINDS: &[Kind] = &[
     POLICY_DIVERGED,
     POLICY_DATA_LOST,
     NETWORK_UNREACHABLE,
+    GATEWAY_SILENT,
     CLOCK_WRONG,
     ROLLOUT_REVERTED,
 ];
@@ -78,6 +80,14 @@ impl Admin {
         problems.extend(policy::reverts(&self.policy));
         problems.extend(policy::find(&self.policy, inputs));
         problems.extend(unreachable_networks(inputs));
+        problems.extend(self.catalog.silent_gateways().into_iter().map(|(cluster, address)| {
+            GATEWAY_SILENT.problem(
+                format!(
+                    "the gateway of {cluster} at {address} does not answer probes, so its other addresses get all calls"
+                ),
+                "check that Envoy and the network to it, or remove the address from the topology; see docs/networks.md",
+            )
+        }));
         problems.extend(self.duplicate_clusters());
         problems.extend(self.wrong_clock());
         problems.extend(self.certificate_problems(portolan_federation::clock::now()));

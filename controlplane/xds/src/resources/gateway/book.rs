@@ -62,6 +62,13 @@ impl GatewayBook {
         (now, GatewayWatch { book: self.clone(), gateway: gateway.clone(), number })
     }
 
+    /// `None` until the set of gateways is known.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn all(&self) -> Option<ServedGateways> {
+        self.state.lock().current.clone()
+    }
+
     /// The gateways that have Envoys here, and are known not to exist.
     #[doc(hidden)]
     #[must_use]

@@ -48,6 +48,8 @@ pub struct GatewayResources {
     /// Whether it is a forward proxy, which subscribes to a cluster at the first request.
     pub(crate) is_proxy: bool,
     carried: Arc<Carried>,
+    /// The routes of an ingress gateway, by port.
+    ports: BTreeMap<u16, PortPlan>,
 }
 
 impl GatewayResources {
@@ -70,7 +72,7 @@ impl GatewayResources {
         let routed = plan.ports.iter().map(|(port, served)| (*port, envoys::routed(served)));
         let (inbound, hostnames) = routed.map(|(port, (admitted, names))| ((port, admitted), (port, names))).unzip();
         let carried = Carried { inbound, hostnames, addresses: options.addresses.clone(), ..Carried::default() };
-        let mut resources = Self { carried: Arc::new(carried), ..Self::default() };
+        let mut resources = Self { carried: Arc::new(carried), ports: plan.ports.clone(), ..Self::default() };
         for (port, served) in &plan.ports {
             let name = listener_name(&plan.name, *port);
             resources.add(Kind::Lds, &name, &listener::listener(&name, options, *port, served));
@@ -128,6 +130,13 @@ impl GatewayResources {
         } else {
             self.add(Kind::Rds, name, &route::configuration(name, site, others, policy_of));
         }
+    }
+
+    /// The routes of an ingress gateway by port, and the backends for which some of them are withheld.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn routes(&self) -> (&BTreeMap<u16, PortPlan>, &BTreeSet<Backend>) {
+        (&self.ports, &self.awaited)
     }
 
     /// How many resources were encoded for it.

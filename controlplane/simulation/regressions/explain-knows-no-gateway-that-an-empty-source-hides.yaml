@@ -1,4 +1,4 @@
-# Explain: an empty source never delivers a new Gateway, so its ingress is served nothing, although explain shows the service's plan.
+# Explain: an empty source never delivers a new Gateway, so its ingress is served nothing, and explain must not show a plan.
 seed: 350518
 clusters:
   - {"region":0,"replicas":1,"voter":true,"network":0}

@@ -1,4 +1,4 @@
-# Explain: a stale source keeps a deleted route, which `explain` shows and an ingress does not follow.
+# Explain: a stale source keeps a service's deleted route, which an ingress does not follow.
 seed: 352309
 clusters:
   - {"region":0,"replicas":1,"voter":true,"network":0,"one_zone":true}
