@@ -2,14 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
-use jiff::Timestamp;
 use portolan_core::catalog::LiveCatalog;
 use portolan_core::measurement::{Measurement, Measurements, Subject};
 use portolan_federation::Federation;
-use portolan_federation::clock;
 use portolan_topology::names::{ClusterName, NodeName};
 use portolan_topology::policy::Scope;
 use portolan_topology::topology::Topology;
@@ -23,8 +20,6 @@ use crate::summaries::{INTERVAL, Summaries, Summary};
 const TOPIC: &str = "drains";
 /// The topic, and its only key, in which replicas share the clients that report to them.
 const REPORTERS: &str = "reporters";
-/// gRPC's longest wait between attempts to connect, with its jitter.
-const MAX_BACKOFF: Duration = Duration::from_secs(150);
 
 impl Summary for Measurement {
     fn to_bytes(&self) -> Bytes {
@@ -58,18 +53,15 @@ fn leads_to(catalog: &LiveCatalog, topology: &Topology, cluster: &ClusterName, t
     planned.any(|it| it.share > 0.0 || target.host.is_some())
 }
 
-/// `last_run` is a time at which this replica ran before. Its clients then keep calling by their old plans until they
-/// reconnect, and their backoff may be as long as the outage.
+/// After a restart, measurements are provisional until the clients have `reconnected`.
 pub(crate) async fn run(
     cluster: ClusterName,
     federation: Arc<Federation>,
     catalog: Arc<LiveCatalog>,
     meter: Arc<DrainMeter>,
-    last_run: Option<Timestamp>,
+    reconnected: Option<Instant>,
     slot: watch::Sender<Arc<Measurements>>,
 ) {
-    let outage = last_run.map_or(Duration::ZERO, |at| clock::now().duration_since(at).unsigned_abs());
-    let reconnected = Instant::now() + outage.min(MAX_BACKOFF);
     let (exchange, policy) = (federation.exchange(), federation.policy().applied());
     let mut summaries = Summaries::new(TOPIC, cluster.clone(), federation.clone());
     loop {
@@ -89,7 +81,7 @@ pub(crate) async fn run(
         let leads_to = |target: &Target, scope: &Scope| leads_to(&catalog, &topology, &cluster, target, scope);
         let mut measured = meter.measure(&topology, &cluster, &catalog.networks(), subjects, &reporters, leads_to);
         for (key, measurement) in &mut measured {
-            measurement.provisional |= Instant::now() < reconnected;
+            measurement.provisional |= reconnected.is_some_and(|at| Instant::now() < at);
             if let Some(scope) = unknown.get(key) {
                 measurement.unmeasured.add(format!("the topology of {cluster} lacks {scope}, so it cannot avoid it"));
             }

@@ -19,6 +19,7 @@ pub mod fixtures;
 mod judge;
 mod networks;
 mod questions;
+mod reconnection;
 mod rollouts;
 mod run;
 mod summaries;

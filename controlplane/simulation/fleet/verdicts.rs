@@ -18,6 +18,7 @@ tests![
     pods_that_refuse_from_the_start_are_an_outage_also_during_a_suspension,
     pods_that_vanish_while_ready_take_calls_if_nothing_else_can,
     a_prediction_doubts_unknown_capacity_and_a_zone_that_fails_for_another_cluster,
+    a_prediction_doubts_the_demand_of_a_cluster_whose_clients_may_be_reconnecting,
     status_shows_what_a_cluster_receives_and_each_drain_until_it_is_restored,
 ];
 
@@ -235,6 +236,32 @@ fn a_prediction_doubts_unknown_capacity_and_a_zone_that_fails_for_another_cluste
     pass(&mut fleet, 15);
     let doubts = predict(&mut fleet);
     assert!(doubts.iter().any(|it| it.starts_with("c1 reports: r1-a/c1 ") && it.contains("% errors")), "{doubts:?}");
+}
+
+fn a_prediction_doubts_the_demand_of_a_cluster_whose_clients_may_be_reconnecting() {
+    let mut fleet = Fleet::unwatched(100, REPLICAS.len());
+    fleet.call("c0", PORT);
+    set_capacity(&mut fleet, 1000);
+    pass(&mut fleet, 20);
+    let doubts = |fleet: &mut Fleet| {
+        ["c0-0", "c0-1", "c0-2", "c1"].map(|at| {
+            let service = fleet.get(at, "/api/v1/what-if?lose=region=r0")["cases"][0]["services"][0].take();
+            serde_json::from_value::<Option<Vec<String>>>(service["doubts"].clone()).unwrap().unwrap_or_default()
+        })
+    };
+    for replica in REPLICAS {
+        fleet.restart(replica);
+        pass(&mut fleet, 10);
+    }
+    assert_eq!(doubts(&mut fleet), [[""; 0]; 4], "its clients always had a replica");
+
+    REPLICAS.into_iter().for_each(|replica| fleet.crash(replica));
+    pass(&mut fleet, 60);
+    REPLICAS.into_iter().for_each(|replica| fleet.bounce(replica));
+    pass(&mut fleet, 10);
+    assert_eq!(doubts(&mut fleet), [["c0 has restarted, and its demand is unknown until its clients reconnect"]; 4]);
+    pass(&mut fleet, 145);
+    assert_eq!(doubts(&mut fleet), [[""; 0]; 4]);
 }
 
 fn status_shows_what_a_cluster_receives_and_each_drain_until_it_is_restored() {

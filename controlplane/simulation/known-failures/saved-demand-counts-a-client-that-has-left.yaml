@@ -1,4 +1,5 @@
-# WhatIf: a client leaves while its control plane is down. Its saved demand still counts for 20 s after the restart.
+# WhatIf: a client leaves while its control plane is down. Its saved demand still counts for 20 s after the restart,
+# because it cannot be told from a client that has yet to reconnect. `what-if` calls that demand unknown.
 seed: 320513
 clusters:
   - {"region":0,"replicas":1,"voter":true,"network":0}

@@ -83,3 +83,25 @@ Assumptions, as seen from west-a:
     assert_eq!(get(west.addresses().admin, "/api/v1/what-if").await.0, 401);
     assert_eq!(get_json(&east, "/api/v1/history").await["changes"], json!([]));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pipeline_can_fail_while_clients_may_be_reconnecting() {
+    let (mut site, disk) = (Site::new().await, MemoryDisk::default());
+    site.write("east-a", &[("e1", "127.0.0.2", true), ("e2", "127.0.0.3", true)]);
+    let one = std::fs::read_to_string(site.path("east-a/a.yaml")).unwrap();
+    let many = Vec::from_iter((0..12).map(|number| one.replace("name: a", &format!("name: service-{number}"))));
+    std::fs::write(site.path("east-a/a.yaml"), many.join("---\n")).unwrap();
+    let mut run = async || {
+        let running = site.start_on("east-a", &disk).await;
+        let ran = Ran::of(&mut command(&running, "what-if --lose zone=e1 --fail-on in-doubt")).await.combined();
+        running.stop().await;
+        ran
+    };
+    let (status, output) = run().await;
+    assert!(status == 0 && output.starts_with("lose zone=e1 (services: 12 ok)\n"), "{output}");
+
+    let (status, output) = run().await;
+    assert!(status == 1 && output.starts_with("lose zone=e1 (services: 12 ok; 12 in doubt)\n"), "{output}");
+    assert_eq!(output.matches("! east-a has restarted, and its demand is unknown").count(), 1, "{output}");
+    assert!(!output.contains("OUTCOME"), "it lists every service: {output}");
+}

@@ -64,6 +64,8 @@ enum Condition {
     AboveTarget,
     /// It has demand, and its capacity is neither configured nor estimated
     UnknownCapacity,
+    /// Its outcome is in doubt
+    InDoubt,
 }
 
 impl Condition {
@@ -73,6 +75,7 @@ impl Condition {
             Self::OverCapacity => service.after.outcome >= Outcome::OverCapacity,
             Self::AboveTarget => service.after.outcome >= Outcome::AboveTarget,
             Self::UnknownCapacity => service.after.demand > 0.0 && service.capacity_source.is_none(),
+            Self::InDoubt => !service.doubts.is_empty(),
         }
     }
 }

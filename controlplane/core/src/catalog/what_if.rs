@@ -69,6 +69,8 @@ pub struct Context {
     pub incidents: Vec<Incident>,
     /// The clusters in which some replica may not report the names that its clients call.
     pub not_upgraded: Vec<ClusterName>,
+    /// The clusters whose clients may still be reconnecting after a restart.
+    pub reconnecting: Vec<ClusterName>,
 }
 
 /// Why a prediction failed.
@@ -171,7 +173,7 @@ fn predict(
                 return Err(Error::Cancelled);
             }
             let Some(mut prediction) = combined.predict(change, question.detail) else { break };
-            prediction.doubts = doubts::of(&prediction, inputs, &context.incidents);
+            prediction.doubts = doubts::of(&prediction, inputs, context);
             prediction.localities.iter().for_each(|row| add(totals, row));
             if !question.detail && prediction.after.outcome == Outcome::Ok {
                 prediction.localities = Vec::new();

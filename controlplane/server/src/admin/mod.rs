@@ -68,6 +68,7 @@ use crate::drill::DrillLoads;
 use crate::events::History;
 use crate::feedback::Feedback;
 use crate::questions::Questions;
+use crate::reconnection::Reconnection;
 use crate::topology_file::TopologyStatus;
 
 /// The state that the admin handlers share.
@@ -97,6 +98,7 @@ pub(crate) struct Admin {
     pub(crate) feedback: Feedback,
     pub(crate) outages: Arc<Outages>,
     pub(crate) questions: Arc<Questions>,
+    pub(crate) reconnection: Reconnection,
     pub(crate) events: watch::Receiver<History>,
     pub(crate) totals: Totals,
     pub(crate) failover_demand: failover_demand::FailoverDemand,

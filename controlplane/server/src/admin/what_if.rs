@@ -110,7 +110,9 @@ impl Admin {
         }
         // The releases that gossip no incidents report no names either.
         let not_upgraded = self.federation.fleet().borrow().lacking(INCIDENTS);
-        let context = Context { incidents: self.all_incidents(), not_upgraded, ..self.policy.what_if_context() };
+        let reconnecting = self.catalog.with_inputs(|inputs| self.reconnection.clusters(&self.cluster, &inputs.remote));
+        let context =
+            Context { incidents: self.all_incidents(), not_upgraded, reconnecting, ..self.policy.what_if_context() };
         let mut prediction = self.catalog.what_if(&question, &context, || cancel.is_cancelled()).map_err(refusal)?;
         let doubts = self.catalog.with_inputs(|inputs| incidents::doubts(self.federation.exchange(), &inputs.remote));
         prediction.assumptions.extend(notes.into_iter().chain(doubts.map(|(_, doubt)| format!("Cluster {doubt}."))));

@@ -51,6 +51,7 @@ use crate::events::{self, History};
 use crate::feedback::{self, Feedback};
 use crate::networks;
 use crate::questions::Questions;
+use crate::reconnection::{self, Reconnection};
 use crate::rollouts::{self, Rollouts};
 use crate::run::local_state;
 use crate::topology_file::{TopologyFile, TopologyStatus};
@@ -144,6 +145,7 @@ pub(super) struct Pipeline {
     pub(super) xds: XdsServer,
     pub(super) loads: Arc<LoadStore>,
     pub(super) drain_meter: Arc<DrainMeter>,
+    pub(super) reconnection: Reconnection,
     _drain_task: AbortOnDropHandle<()>,
     _networks_task: AbortOnDropHandle<()>,
     _routes_task: AbortOnDropHandle<()>,
@@ -277,13 +279,14 @@ impl Pipeline {
         };
         let _networks_task = networks::start(networks, net, disk);
         let drain_meter = Arc::new(DrainMeter::new(xds.subscribers().clone()));
+        let reconnected = last_run.map(reconnection::deadline);
         let (measured, measurements) = watch::channel(Arc::default());
         let measuring = crate::drains::run(
             cluster.clone(),
             federation.clone(),
             catalog.clone(),
             drain_meter.clone(),
-            last_run,
+            reconnected,
             measured,
         );
         let routes = crate::admin::remote_routes::gossip(federation.exchange().clone(), xds.services().diverted());
@@ -302,6 +305,7 @@ impl Pipeline {
         };
         Self {
             _rollout_tasks: judge.start(policy.clone(), feedback.clone()),
+            reconnection: Reconnection::start(federation.exchange().clone(), reconnected),
             cluster,
             node,
             inputs,

@@ -79,6 +79,7 @@ pub(super) async fn start(
         feedback: pipeline.feedback.clone(),
         outages: pipeline.outages.clone(),
         questions: pipeline.questions.clone(),
+        reconnection: pipeline.reconnection.clone(),
         events: pipeline.events.clone(),
         totals: admin::Totals::default(),
         failover_demand: Default::default(),

@@ -26,7 +26,7 @@ const SETTLE: Duration = Duration::from_secs(2);
 /// A step down must last this long: reports also pause while clients reconnect.
 const FALL_AFTER: Duration = Duration::from_secs(3);
 /// How long after a restart the saved demand does not fall. Clients reconnect with backoff.
-const RECONNECT: Duration = Duration::from_secs(20);
+pub const RECONNECT: Duration = Duration::from_secs(20);
 /// The average is published when it leaves the published value by this fraction, or by [`DRIFT`] once that value is
 /// [`DRIFT_AFTER`] old, and by more than [`LEAST_CHANGE`] requests per second and [`BAND`] of its own standard deviations.
 const CHANGE: f64 = 0.1;

@@ -29,8 +29,14 @@ pub(in crate::cli) fn prediction(prediction: &Prediction, wide: bool) -> String 
 
 /// Renders one case. `brief` omits the locality table and the services that are ok.
 fn case(case: &Case, brief: bool, wide: bool) -> String {
-    let is_affected =
-        |service: &&ServicePrediction| service.after.outcome != Outcome::Ok || troubles(service).count() > 0;
+    // A doubt about every service singles out none.
+    let is_general =
+        |doubt| case.services.len() > FEW_SERVICES && case.services.iter().all(|it| it.doubts.contains(doubt));
+    let doubts = BTreeSet::from_iter(case.services.iter().flat_map(troubles));
+    let specific = BTreeSet::from_iter(doubts.iter().copied().filter(|doubt| !is_general(*doubt)));
+    let is_affected = |service: &&ServicePrediction| {
+        service.after.outcome != Outcome::Ok || service.doubts.iter().any(|doubt| specific.contains(doubt))
+    };
     let outcomes: BTreeSet<Outcome> = case.services.iter().map(|service| service.after.outcome).collect();
     let count = |outcome| case.services.iter().filter(|service| service.after.outcome == outcome).count();
     let counts = Vec::from_iter(outcomes.into_iter().rev().map(|outcome| format!("{} {outcome}", count(outcome))));
@@ -61,7 +67,6 @@ fn case(case: &Case, brief: bool, wide: bool) -> String {
         })
     });
     add(&["SERVICE", "FROM", "TO", "REQ/S"], flows.collect());
-    let doubts = BTreeSet::from_iter(case.services.iter().flat_map(troubles));
     text.extend(doubts.into_iter().map(|doubt| format!("  ! {doubt}\n")));
     text
 }

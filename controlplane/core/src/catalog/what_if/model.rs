@@ -49,7 +49,7 @@ pub struct ServicePrediction {
     pub pods_needed: Option<u32>,
     pub localities: Vec<Row>,
     pub flows: Vec<Flow>,
-    /// Why the localities that get more calls may do worse than predicted.
+    /// Why it may do worse than predicted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub doubts: Vec<String>,
     /// A port without calls at the moment that would lose its endpoints.
