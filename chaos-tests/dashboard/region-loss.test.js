@@ -121,7 +121,12 @@ test('a region loss', async (t) => {
     await west.getByRole('link', { name: 'What-if' }).click();
     await west.getByLabel('Scope').selectOption('region=us-west');
     await west.getByLabel('Demand').fill('3');
-    await west.getByRole('button', { name: 'Predict' }).click();
+    // The demand of us-east is unknown for up to 150 s after its restart, and a prediction does not refresh itself.
+    await eventually(async () => {
+      await west.getByRole('button', { name: 'Predict' }).click();
+      await shows(panel(west, 'Prediction'), /Over capacity/);
+      assert.doesNotMatch(await panel(west, 'Prediction').innerText(), /has restarted/);
+    }, 180_000);
     await shows(panel(west, 'Prediction'), /Over capacity 1 .*checkout\.shop:8080 over capacity .*cart\.shop:8080 has endpoints .* unknown/);
     await screenshot(west, 'what-if');
     await west.getByLabel('Scope').selectOption('each-region');
