@@ -5,7 +5,7 @@
 #
 # One Debian release builds and runs, so that the C library is the one that was linked against: the tests run on that
 # library, its resolver and its allocator, which a static musl build would not have.
-FROM rust:1.95-slim-trixie AS source
+FROM rust:1.100-slim-trixie AS source
 WORKDIR /src
 COPY . .
 

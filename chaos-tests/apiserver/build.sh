@@ -5,7 +5,7 @@ set -euo pipefail
 cd "$(dirname "$0")"
 
 command -v go >/dev/null || {
-  echo "Go is missing: the test API server is built from Go modules. Install Go 1.26 or later (https://go.dev/dl)." >&2
+  echo "Go is missing: the test API server is built from Go modules. Install Go 1.27 or later (https://go.dev/dl)." >&2
   exit 1
 }
 version=$(sed -n 's|^\tk8s.io/kubernetes v||p' go.mod)

@@ -1,7 +1,6 @@
-
 module portolan.dev/apiserver
 
-go 1.26.0
+go 1.27.0
 
 godebug default=go1.26
 

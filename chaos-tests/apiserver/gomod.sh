@@ -7,5 +7,5 @@ version=$1
 theirs=$(go mod download -json "k8s.io/kubernetes@v$version" | sed -n 's/.*"GoMod": "\(.*\)",/\1/p')
 sed -E -e 's#^module .*#module portolan.dev/apiserver#' \
   -e "s#^(\s*k8s\.io/[a-z-]+) => \./staging/src/.*#\1 => \1 v0.${version#1.}#" "$theirs" > go.mod
-go mod edit -require="k8s.io/kubernetes@v$version"
+go mod edit -go=1.27.0 -require="k8s.io/kubernetes@v$version"
 go mod tidy

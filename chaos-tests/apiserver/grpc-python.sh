@@ -2,7 +2,7 @@
 # Makes a Python environment with grpcio once in a cache outside the clone, and prints its interpreter.
 set -euo pipefail
 
-version=1.85.1
+version=1.86.1
 command -v python3 >/dev/null || { echo "Python 3 is missing: the stock gRPC client is grpcio." >&2; exit 1; }
 cache="${XDG_CACHE_HOME:-$HOME/.cache}/portolan-ci/kube-grpcio-$version"
 mkdir -p "$(dirname "$cache")"

@@ -84,7 +84,6 @@ fn command() -> clap::Command {
 }
 
 /// Runs the program.
-#[must_use]
 pub fn main() -> ExitCode {
     let mut arguments: Vec<OsString> = std::env::args_os().collect();
     if arguments.get(1).is_some_and(|command| command == AS_PORTOLAN) {

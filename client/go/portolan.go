@@ -37,7 +37,7 @@ func init() {
 	for _, name := range []string{"tls", "insecure"} {
 		stock := bootstrap.GetChannelCredentials(name)
 		if stock == nil {
-			panic(fmt.Sprintf("portolan: grpc-go %s has no %q bootstrap credentials; use 1.85", grpc.Version, name))
+			panic(fmt.Sprintf("portolan: grpc-go %s has no %q bootstrap credentials; use 1.86", grpc.Version, name))
 		}
 		bootstrap.RegisterChannelCredentials(builder{stock, hasPicker})
 	}

@@ -328,7 +328,7 @@ mod tests {
         // The topology may have another name by then.
         let later = Topology { name: "renamed".into(), ..topology(&["a", "b", "c"]) };
         dev(dir.path(), &later, &[], now()).unwrap();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = crate::tls::provider();
         let first = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build().unwrap();
         first.verify_client_cert(&certificate(&file("c.pem")), &[], UnixTime::now()).unwrap();
 

@@ -132,23 +132,30 @@ macro_rules! label {
 
 label!(
     /// A region of the topology file, such as `us-east`.
-    RegionName, "region"
+    RegionName,
+    "region"
 );
 label!(
     /// A zone, unique in its region, such as `us-east-1a`.
-    ZoneName, "zone", check_label_value, "Checks `text` as a non-empty Kubernetes label value."
+    ZoneName,
+    "zone",
+    check_label_value,
+    "Checks `text` as a non-empty Kubernetes label value."
 );
 label!(
     /// A Kubernetes cluster, such as `use1-a`.
-    ClusterName, "cluster"
+    ClusterName,
+    "cluster"
 );
 label!(
     /// A network: clusters on one network reach each other's pods directly.
-    NetworkName, "network"
+    NetworkName,
+    "network"
 );
 label!(
     /// A replica of a cluster's control plane, such as `portolan-0`.
-    NodeName, "node"
+    NodeName,
+    "node"
 );
 
 impl ZoneName {

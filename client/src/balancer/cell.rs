@@ -155,7 +155,7 @@ impl Cell {
 
     fn change(&self, change: impl Fn(u32) -> u32) {
         // The closure always returns `Some`, so the update cannot fail.
-        let _ = self.admission.fetch_update(Relaxed, Relaxed, |word| Some(change(word)));
+        let _ = self.admission.try_update(Relaxed, Relaxed, |word| Some(change(word)));
     }
 }
 

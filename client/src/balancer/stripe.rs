@@ -121,7 +121,7 @@ impl OpenRequests {
     /// Clears the stripe's pending pick if it is for `cell`. Returns true if so; the caller must then publish it.
     pub(super) fn take_pending(&self, stripe: usize, cell: u32) -> bool {
         let word = &self.stripes[stripe].0;
-        word.fetch_update(Relaxed, Relaxed, |seen| (pending(seen) == cell + 1).then(|| seen - u64::from(cell + 1)))
+        word.try_update(Relaxed, Relaxed, |seen| (pending(seen) == cell + 1).then(|| seen - u64::from(cell + 1)))
             .is_ok()
     }
 

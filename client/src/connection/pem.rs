@@ -82,6 +82,7 @@ impl Material {
             }
             _ => the_machines()?,
         };
+        #[expect(deprecated, reason = "ring is the one cryptography provider: see deny.toml")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let versions = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
         let builder = versions.map_err(TlsError::Identity)?.with_root_certificates(roots);

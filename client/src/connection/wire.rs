@@ -65,7 +65,7 @@ impl Traffic {
     pub(crate) fn ask(&self) -> bool {
         let limit = self.limit.load(Relaxed);
         let more = |open: usize| (open < limit).then(|| open + 1);
-        if self.open.fetch_update(SeqCst, SeqCst, more).is_err() {
+        if self.open.try_update(SeqCst, SeqCst, more).is_err() {
             return false;
         }
         let now = self.now();

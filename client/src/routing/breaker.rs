@@ -34,7 +34,7 @@ impl Breaker {
     pub(super) fn pass(&self) -> Result<Passed, u32> {
         let limit = self.limit.load(Relaxed);
         let more = |inside: u32| (inside < limit).then(|| inside + 1);
-        self.inside.fetch_update(Relaxed, Relaxed, more).map(|_| Passed(Arc::clone(&self.inside))).map_err(|_| limit)
+        self.inside.try_update(Relaxed, Relaxed, more).map(|_| Passed(Arc::clone(&self.inside))).map_err(|_| limit)
     }
 }
 

@@ -33,7 +33,7 @@ impl Budget {
     /// Deducts one retry. Returns false if the balance is too low.
     pub(crate) fn spend(&self) -> bool {
         let spend = |saved| (saved >= RETRY).then_some(saved - RETRY);
-        self.saved.fetch_update(Relaxed, Relaxed, spend).is_ok()
+        self.saved.try_update(Relaxed, Relaxed, spend).is_ok()
     }
 }
 

@@ -213,6 +213,7 @@ fn retried(addresses: &[SocketAddr], on: HttpFailures, per_try_timeout: Option<D
 async fn what_the_route_has_repeated_goes_to_another_endpoint_and_is_sent_whole_again() {
     let (failing, _failing) = server(StatusCode::SERVICE_UNAVAILABLE).await;
     let (serving, _serving) = server(StatusCode::OK).await;
+    #[expect(clippy::single_range_in_vec_init, reason = "a list of ranges")]
     let on = HttpFailures { statuses: vec![500..=599], reset: false };
     let (layer, _source) = layer(retried(&[failing, serving], on, None));
     until_repeated(&layer, serving, b"three apples").await;
@@ -227,6 +228,7 @@ async fn what_the_route_has_repeated_goes_to_another_endpoint_and_is_sent_whole_
 async fn without_a_policy_an_answer_is_an_answer_and_so_is_one_too_many() {
     let (failing, _failing) = server(StatusCode::SERVICE_UNAVAILABLE).await;
     let plain = Routing::from(assignment(vec![vec![locality("a", 1, &[failing])]]));
+    #[expect(clippy::single_range_in_vec_init, reason = "a list of ranges")]
     let on = HttpFailures { statuses: vec![503..=503], reset: false };
     for (routing, attempts) in [(plain, 1), (retried(&[failing], on, None), 2)] {
         let (layer, _source) = layer(routing);

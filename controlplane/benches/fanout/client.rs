@@ -121,6 +121,7 @@ impl Dial {
         let mut roots = rustls::RootCertStore::empty();
         roots.add_parsable_certificates(certificates(&files.ca));
         let key = PrivateKeyDer::from_pem_file(&files.key).unwrap();
+        #[expect(deprecated, reason = "ring is the one cryptography provider: see deny.toml")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let config = rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
         let config = config.unwrap().with_root_certificates(roots);

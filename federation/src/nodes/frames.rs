@@ -105,7 +105,7 @@ fn demand_of_proto(demand: Vec<proto::ZoneDemand>) -> Demand {
     let one = |demand: proto::ZoneDemand| {
         let zone = demand.zone.map(|zone| zone.parse()).transpose().ok()?;
         let rate = demand.requests_per_second;
-        Some(((demand.service.parse().ok()?, zone), rate)).filter(|_| rate.is_finite() && rate >= 0.0)
+        (rate.is_finite() && rate >= 0.0).then_some(((demand.service.parse().ok()?, zone), rate))
     };
     demand.into_iter().filter_map(one).collect()
 }

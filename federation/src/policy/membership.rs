@@ -73,6 +73,7 @@ pub(super) async fn introductions<'a>(
     .await
 }
 
+#[expect(clippy::result_large_err, reason = "it holds openraft's own error types")]
 impl<'a> Reconciler<'a> {
     pub(super) fn new(instance: &'a Instance, rng: StdRng) -> Self {
         Self { instance, rng, awaited: None, foreign: BTreeSet::new(), failure: None }

@@ -59,6 +59,7 @@ struct Target {
     cluster: String,
 }
 
+#[expect(clippy::result_large_err, reason = "openraft's own error types")]
 impl Target {
     async fn call<E: std::error::Error>(&self, request: Request, limit: Duration) -> Result<Reply, RpcError<E>> {
         self.caller.call(&self.cluster, request, limit).await.map_err(|error| Unreachable::new(&error).into())

@@ -201,7 +201,7 @@ impl Credentials {
 
     /// Without `callers`, the port asks for no certificate and speaks HTTP/1.1.
     pub(super) fn server_config(&self, callers: Option<Callers>) -> Result<ServerConfig, CredentialsError> {
-        let builder = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        let builder = ServerConfig::builder_with_provider(super::provider())
             .with_safe_default_protocol_versions()
             .map_err(|error| self.unusable(error.to_string()))?;
         let current = self.current.clone();
@@ -220,7 +220,7 @@ impl Credentials {
     /// The client configuration for one peer. It accepts only a certificate for `expected`, whatever its DNS names.
     pub fn client(&self, expected: SpiffeId) -> Result<Arc<ClientConfig>, CredentialsError> {
         let material = self.current.read().clone();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = super::provider();
         let verifier = verify::OnlyThisPeer::new(material.roots.clone(), provider.clone(), expected);
         let mut config = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()

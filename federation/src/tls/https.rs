@@ -25,7 +25,7 @@ pub fn listen(listener: Box<dyn Listener>, credentials: &Credentials) -> Result<
 /// is not checked, because a port-forward has none.
 pub async fn connect(stream: BoxStream, ca: &Path) -> io::Result<BoxStream> {
     let roots = material::read_ca(ca).and_then(|pem| material::roots(&pem, ca)).map_err(io::Error::other)?;
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = super::provider();
     let config = ClientConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()
         .map_err(io::Error::other)?

@@ -62,7 +62,7 @@ pub(super) struct Material {
 
 impl Material {
     pub(super) fn check(bytes: Bytes, files: &CredentialFiles) -> Result<Self, CredentialsError> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = super::provider();
         let unusable = |why: String| CredentialsError::Unusable { file: files.cert.clone(), why };
         let chain = certificates(&bytes.cert, &files.cert, "a certificate")?;
         let key = PrivateKeyDer::from_pem_slice(&bytes.key)
@@ -136,7 +136,7 @@ pub fn check_pair(chain: &[u8], key: &[u8]) -> Result<(), String> {
         return Err("it contains no certificate".to_owned());
     }
     let key = PrivateKeyDer::from_pem_slice(key).map_err(|error| format!("the private key is not PEM: {error}"))?;
-    let checked = CertifiedKey::from_der(chain, key, &rustls::crypto::ring::default_provider());
+    let checked = CertifiedKey::from_der(chain, key, &super::provider());
     checked.map(drop).map_err(|error| format!("certificate and key do not match: {error}"))
 }
 

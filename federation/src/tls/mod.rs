@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use rustls::crypto::CryptoProvider;
 use rustls::{CertificateError, ClientConfig, OtherError};
 use rustls_pki_types::ServerName;
 use tokio_rustls::TlsConnector;
@@ -55,6 +56,12 @@ pub enum ClientCertificates {
     Required,
     /// A certificate is optional, but one that is presented must be valid.
     Optional,
+}
+
+/// The cryptography of every connection and key.
+#[expect(deprecated, reason = "ring is the one cryptography provider: see deny.toml")]
+pub(crate) fn provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
 }
 
 /// Dials `address` and finishes the handshake, within [`HANDSHAKE_TIMEOUT`] for both.

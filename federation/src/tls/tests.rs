@@ -168,7 +168,7 @@ async fn a_client_or_a_strange_trust_domain_is_no_peer() {
 async fn clients_may_come_without_a_certificate_only_where_it_is_optional() {
     let ca = ca();
     let server = credentials(&ca, A, 0);
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = super::provider();
     let mut bare = ClientConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()
         .unwrap()

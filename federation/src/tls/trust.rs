@@ -6,7 +6,6 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use rustls::RootCertStore;
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
-use rustls::crypto::ring::default_provider;
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls_pki_types::{CertificateDer, UnixTime};
 
@@ -51,7 +50,7 @@ pub(super) fn verify<'a>(
             intermediates.push(ca.der.clone());
         }
     }
-    let (provider, now) = (Arc::new(default_provider()), UnixTime::now());
+    let (provider, now) = (super::provider(), UnixTime::now());
     let (parsed, algorithms) = (ParsedCertificate::try_from(leaf)?, provider.signature_verification_algorithms.all);
     verify_server_cert_signed_by_trust_anchor(&parsed, &roots, &intermediates, now, algorithms)?;
     let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build();

@@ -67,8 +67,8 @@ async fn open(dir: &Path) -> Seat {
 async fn child() {
     let Some(dir) = env::var_os(DATA_DIR) else { return };
     let policy = open(Path::new(&dir)).await;
-    for number in 0.. {
-        if let Outcome::Applied { revision } = policy.write(drain("here", 1 + number % 100)).await.unwrap() {
+    for percent in (1..=100).cycle() {
+        if let Outcome::Applied { revision } = policy.write(drain("here", percent)).await.unwrap() {
             // Bypass the test harness, which captures output until the test ends.
             writeln!(io::stderr(), "acknowledged {revision}").unwrap();
         }

@@ -62,7 +62,7 @@ async fn forward(incoming: UdpSocket, outgoing: Socket, links: Arc<Mutex<Links>>
     let mut buffer = vec![0; 1 << 16];
     // By due time, then by order of arrival.
     let mut delayed: BTreeMap<(Instant, u64), Packet> = BTreeMap::new();
-    for sequence in 0_u64.. {
+    for sequence in 0..=u64::MAX {
         while let Some(due) = delayed.first_entry().filter(|entry| entry.key().0 <= Instant::now()) {
             send(due.remove());
         }

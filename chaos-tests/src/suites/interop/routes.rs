@@ -107,9 +107,9 @@ mod tests {
         };
         let race = || Counts::one_failed("Unavailable: unknown cluster selected for RPC: \"x\"".to_owned());
         assert!(clean("grpc-go", &race()) && clean("grpcio", &Counts::default()));
-        assert!(!clean("grpcio", &race()) && !clean("envoy 1.40.0 (delta)", &race()));
+        assert!(!clean("grpcio", &race()) && !clean("envoy 1.40.2 (delta)", &race()));
         let unhealthy = Counts::one_failed("Unavailable: no healthy upstream".to_owned());
-        assert!(clean("envoy 1.40.0 (delta)", &unhealthy) && !clean("envoy 1.40.0 (state", &unhealthy));
+        assert!(clean("envoy 1.40.2 (delta)", &unhealthy) && !clean("envoy 1.40.2 (state", &unhealthy));
         assert!(!clean("grpc-go", &Counts::one_failed("Unavailable: gone".to_owned())));
         let many = Counts { failed: race().failed.into_keys().map(|error| (error, 6)).collect(), ..Counts::default() };
         assert!(!clean("grpc-go", &many));

@@ -69,7 +69,7 @@ use Security::{Mtls, Plain, Tls};
 pub(super) static ALL: &[Subject] = &[
     Subject {
         client: "grpcio",
-        version: "1.85.1",
+        version: "1.86.1",
         kind: Kind::Caller(Language::Python),
         recipe: &recipe::GRPCIO,
         security: &[Mtls, Tls, Plain],
@@ -93,7 +93,7 @@ pub(super) static ALL: &[Subject] = &[
     },
     Subject {
         client: "grpc-go",
-        version: "1.85.0",
+        version: "1.86.0",
         kind: Kind::Caller(Language::Go),
         recipe: &recipe::GRPC_GO,
         security: &[Mtls, Tls, Plain],
@@ -101,7 +101,7 @@ pub(super) static ALL: &[Subject] = &[
     },
     Subject {
         client: "grpc-java",
-        version: "1.85.1",
+        version: "1.86.0",
         kind: Kind::Caller(Language::Java),
         recipe: &recipe::GRPC_JAVA,
         security: &[Tls, Plain],
@@ -109,7 +109,7 @@ pub(super) static ALL: &[Subject] = &[
     },
     Subject {
         client: "envoy",
-        version: "1.40.0",
+        version: "1.40.2",
         kind: Kind::Envoy { delta: false },
         recipe: &recipe::ENVOY,
         security: &[Mtls, Tls, Plain],
@@ -117,7 +117,7 @@ pub(super) static ALL: &[Subject] = &[
     },
     Subject {
         client: "envoy",
-        version: "1.40.0",
+        version: "1.40.2",
         kind: Kind::Envoy { delta: true },
         recipe: &recipe::ENVOY,
         security: &[Mtls, Tls, Plain],
@@ -141,7 +141,7 @@ pub(super) static ALL: &[Subject] = &[
     },
     Subject {
         client: "grpc-go-server",
-        version: "1.85.0",
+        version: "1.86.0",
         kind: Kind::Server(Language::Go),
         recipe: &recipe::GRPC_GO,
         security: &[Mtls, Tls, Plain],
@@ -149,7 +149,7 @@ pub(super) static ALL: &[Subject] = &[
     },
     Subject {
         client: "grpc-java-server",
-        version: "1.85.1",
+        version: "1.86.0",
         kind: Kind::Server(Language::Java),
         recipe: &recipe::GRPC_JAVA,
         security: &[Tls, Plain],

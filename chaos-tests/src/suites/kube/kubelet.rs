@@ -44,7 +44,6 @@ impl Kubelet {
                 tokio::spawn(async move {
                     let mut path = String::new();
                     let stream = acceptor.accept(stream).await?;
-                    #[expect(clippy::result_large_err, reason = "the crate's own callback type")]
                     let greet = |request: &Request, response| greeting(request, response, &mut path);
                     let socket = tokio_tungstenite::accept_hdr_async(stream, greet).await?;
                     forward(socket, &path, &pods).await
@@ -64,6 +63,7 @@ impl Kubelet {
 fn tls() -> anyhow::Result<Arc<ServerConfig>> {
     let made = rcgen::generate_simple_self_signed(["kubelet".to_owned()])?;
     let key = PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
+    #[expect(deprecated, reason = "ring is the one cryptography provider: see deny.toml")]
     let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()
@@ -71,7 +71,6 @@ fn tls() -> anyhow::Result<Arc<ServerConfig>> {
     Ok(Arc::new(config))
 }
 
-#[expect(clippy::result_large_err, reason = "the crate's own callback type")]
 fn greeting(request: &Request, mut response: Response, path: &mut String) -> Result<Response, ErrorResponse> {
     *path = request.uri().to_string();
     response.headers_mut().insert("sec-websocket-protocol", HeaderValue::from_static(PROTOCOL));

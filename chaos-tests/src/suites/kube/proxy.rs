@@ -166,7 +166,7 @@ impl Faults {
 
 /// Decrements `count` unless it is zero, and returns whether it did.
 fn takes(count: &AtomicUsize) -> bool {
-    count.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok()
+    count.try_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok()
 }
 
 async fn pass(State(faults): State<Arc<Faults>>, request: Request) -> Response {

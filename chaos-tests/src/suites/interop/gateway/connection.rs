@@ -10,6 +10,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
+use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
@@ -55,7 +56,10 @@ impl Connection {
     pub(super) async fn open(address: SocketAddr, pair: &Pair) -> anyhow::Result<Self> {
         let mut roots = RootCertStore::empty();
         roots.add(pair.der.clone())?;
-        let mut config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+        #[expect(deprecated, reason = "ring is the one cryptography provider: see deny.toml")]
+        let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
+        let mut config =
+            builder.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth();
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
         let stream = sockets::connect(address, Duration::from_secs(2)).await?;
         let name = ServerName::try_from("hello.test")?;

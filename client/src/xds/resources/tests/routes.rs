@@ -369,6 +369,7 @@ fn retries_of_http_are_envoys() {
         let policy = RetryPolicy { retry_on: retry_on.to_owned(), retriable_status_codes, ..RetryPolicy::default() };
         forward(&routed(|_, action| action.retry_policy = Some(policy))).http_retry.map(|retry| retry.on)
     };
+    #[expect(clippy::single_range_in_vec_init, reason = "a list of ranges")]
     for (words, statuses, reset) in [
         ("5xx", vec![500..=599], true),
         ("gateway-error", vec![502..=504], true),

@@ -30,7 +30,7 @@ fn of_environment(server: &Uri, variable: impl Fn(&str) -> Option<String>) -> Op
     };
     let url = either(if server.scheme_str() == Some("http") { "HTTP_PROXY" } else { "HTTPS_PROXY" })?;
     let excepted = either("NO_PROXY").unwrap_or_default();
-    let passes = Matcher::builder().all(url.clone()).no(excepted).build().intercept(server).is_some();
+    let passes = Matcher::builder().all(url.clone()).no(excepted).build_lossy().intercept(server).is_some();
     (passes && !is_loopback(server.host()?)).then_some(url)
 }
 

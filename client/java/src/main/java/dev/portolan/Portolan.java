@@ -29,7 +29,7 @@ public final class Portolan {
         }
       });
     } catch (LinkageError | UnsupportedOperationException error) {
-      throw new IllegalStateException("portolan-grpc does not support this version of grpc-java; use 1.85", error);
+      throw new IllegalStateException("portolan-grpc does not support this version of grpc-java; use 1.86", error);
     }
   }
 
