@@ -306,7 +306,8 @@ fn modifier(given: &HeaderModifier) -> Result<HeaderModifier, Fault> {
         name => Ok(name),
     };
     let header = |header: &Header| {
-        let value = HeaderValue::from_str(&header.value);
+        // `from_str` accepts only ASCII.
+        let value = HeaderValue::from_bytes(header.value.as_bytes());
         value.map_err(|_| wrong(format!("the value of header `{}` is invalid", header.name)))?;
         Ok(Header { name: name(&header.name)?, value: header.value.clone() })
     };

@@ -248,6 +248,13 @@ fn a_headers_value_is_never_read_as_a_variable() {
 }
 
 #[test]
+fn a_headers_value_need_not_be_ascii() {
+    let filter = "{type: RequestHeaderModifier, requestHeaderModifier: {set: [{name: x-city, value: Zürich}]}}";
+    let route = routes(&format!("[{{filters: [{filter}], backendRefs: [{{name: a, port: 1}}]}}]")).remove(0);
+    assert_eq!(route.request_headers_to_add[0].header.as_ref().unwrap().value, "Zürich");
+}
+
+#[test]
 fn a_backend_by_h2c_or_of_a_grpc_route_is_spoken_to_in_http2() {
     let text = format!(
         "{GATEWAY}---
