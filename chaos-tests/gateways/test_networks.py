@@ -164,6 +164,16 @@ class Networks(Lab):
             self.write("west/stock.json", service("stock.shop", self.west))
             self.expect(self.dial("xds:///stock.shop"), *WEST)
 
+    def test_certificates_with_p384_keys_work(self):
+        for name in (*PLANES, *(f"{cluster}.gateway" for cluster in PLANES)):
+            shown = self.output("openssl", "x509", "-in", f"certs/{name}.pem", "-noout", "-ext", "subjectAltName")
+            alt_names = shown.splitlines()[1].replace("IP Address", "IP").replace(" ", "")
+            line = f"openssl req -x509 -noenc -newkey ec -pkeyopt ec_paramgen_curve:P-384 -subj /CN={name}"
+            line += f" -CA certs/ca.pem -CAkey certs/ca-key.pem -out certs/{name}.pem -keyout certs/{name}-key.pem"
+            self.output(*f"{line} -addext basicConstraints=CA:FALSE -addext subjectAltName={alt_names}".split())
+        self.start_all()
+        self.expect(self.dial("xds:///cart.shop"), *WEST)
+
     def test_the_workloads_ca_cannot_issue_a_gateways_identity(self):
         self.issue("workloads")
         for suffix in (".pem", "-key.pem"):

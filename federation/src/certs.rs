@@ -181,12 +181,17 @@ fn kept_key(ca: &CredentialFiles) -> Result<Option<KeyPair>, CertsError> {
     KeyPair::from_pem(&pem).map(Some).map_err(|error| unusable(error.to_string()))
 }
 
+/// A P-256 key. With its default TLS settings, Envoy refuses a server whose key is on another curve.
+fn new_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+}
+
 /// A CA with its key.
 pub(crate) type Authority = CertifiedIssuer<'static, KeyPair>;
 
 /// A new CA.
 pub(crate) fn authority(now: jiff::Timestamp) -> Result<Authority, rcgen::Error> {
-    authority_of(KeyPair::generate()?, now)
+    authority_of(new_key()?, now)
 }
 
 /// The CA of this key, with a new certificate.
@@ -224,7 +229,7 @@ pub(crate) fn issue(
             params.subject_alt_names.push(name);
         }
     }
-    let key = KeyPair::generate()?;
+    let key = new_key()?;
     let certificate = params.signed_by(&key, ca)?;
     Ok((certificate.pem(), key.serialize_pem()))
 }
@@ -337,6 +342,16 @@ mod tests {
         let error = make(&["a", "b", "c", "d"]).unwrap_err();
         assert!(matches!(error, CertsError::CaKey { .. }), "{error}");
         assert_eq!(fs::read(file("ca.pem")).unwrap(), ca, "nobody is cut off");
+    }
+
+    #[test]
+    fn keys_are_on_the_curve_that_envoy_offers_by_default() {
+        let dir = tempfile::tempdir().unwrap();
+        dev(dir.path(), &topology(&["a"]), &[], now()).unwrap();
+        for name in ["ca-key.pem", "a-key.pem", "client-key.pem"] {
+            let key = KeyPair::from_pem(&fs::read_to_string(dir.path().join(name)).unwrap()).unwrap();
+            assert_eq!(key.algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256, "{name}");
+        }
     }
 
     #[cfg(unix)]

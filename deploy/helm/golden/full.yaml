@@ -172,6 +172,7 @@ data:
               sni: portolan.portolan.svc
               common_tls_context:
                 alpn_protocols: [h2]
+                tls_params: {ecdh_curves: [P-256, P-384]}
                 tls_certificate_sds_secret_configs: [{name: client, sds_config: {path_config_source: {path: /config/client.yaml}}}]
                 validation_context_sds_secret_config: {name: server, sds_config: {path_config_source: {path: /config/server.yaml}}}
         - name: portolan.network/admin
@@ -1419,7 +1420,7 @@ spec:
         app.kubernetes.io/name: portolan-gateway
         app.kubernetes.io/instance: portolan
       annotations:
-        checksum/bootstrap: 5a29da22c983af0c779d4e03ff7c79726fcf7add033cbe784ac3e3c241771133
+        checksum/bootstrap: c2fe0d8b7b640bb40b7f58a796377950aebba85c44b5dca74af7191ffdbd97da
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false

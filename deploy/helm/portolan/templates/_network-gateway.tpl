@@ -67,6 +67,7 @@ envoy.yaml: |
             sni: {{ $host }}
             common_tls_context:
               alpn_protocols: [h2]
+              tls_params: {ecdh_curves: [P-256, P-384]}
               tls_certificate_sds_secret_configs: [{name: client, sds_config: {path_config_source: {path: /config/client.yaml}}}]
               validation_context_sds_secret_config: {name: server, sds_config: {path_config_source: {path: /config/server.yaml}}}
       - name: portolan.network/admin

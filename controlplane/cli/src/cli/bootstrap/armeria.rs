@@ -10,6 +10,7 @@ pub(super) fn bootstrap(client: &Client) -> Value {
     for (parent, field) in [
         ("", "typed_extension_protocol_options"),
         ("/transport_socket/typed_config/common_tls_context", "alpn_protocols"),
+        ("/transport_socket/typed_config/common_tls_context", "tls_params"),
     ] {
         cluster.pointer_mut(parent).and_then(Value::as_object_mut).and_then(|it| it.remove(field));
     }

@@ -120,6 +120,8 @@ pub(super) fn control_plane_cluster(client: &Client) -> Value {
         let mut tls = json!({
             // gRPC servers require ALPN.
             "alpn_protocols": ["h2"],
+            // Envoy refuses a server whose key is on a curve that it did not offer. Its FIPS builds have no X25519.
+            "tls_params": {"ecdh_curves": ["P-256", "P-384"]},
             "validation_context": {"trusted_ca": {"filename": ca}, "match_typed_subject_alt_names": san},
         });
         if let Some((certificate, key)) = identity {

@@ -137,6 +137,7 @@ fn an_envoy_bootstrap_has_one_delta_stream_for_everything() {
                 "@type": "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext",
                 "common_tls_context": {
                     "alpn_protocols": ["h2"],
+                    "tls_params": {"ecdh_curves": ["P-256", "P-384"]},
                     "tls_certificates": [{"certificate_chain": {"filename": "/certs/tls.crt"},
                                           "private_key": {"filename": "/certs/tls.key"}}],
                     "validation_context": {
