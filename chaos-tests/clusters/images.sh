@@ -36,6 +36,18 @@ from_directory() {
   build "$1" --file "$scratch/Containerfile" "$2"
 }
 
+# copy_libraries DIRECTORY: copies the libraries whose paths it reads. An image has no ld.so.cache, so the loader would not
+# find one that this machine keeps outside the default directories.
+copy_libraries() {
+  local library
+  while read -r library; do
+    case $library in
+      */ld-linux*) install -D "$library" "$1$library" ;;
+      *) install -D -t "$1/usr/lib" "$library" ;;
+    esac
+  done
+}
+
 strip -o builder/prebuilt/portolan "$PROGRAMS/portolan"
 for example in backend call; do strip -o "builder/prebuilt/examples/$example" "$PROGRAMS/examples/$example"; done
 cp builder/prebuilt/portolan "$WORK/bin"
@@ -54,7 +66,7 @@ while [ $# -gt 0 ]; do
   shift
 done
 END
-ldd "$PROGRAMS/portolan" | grep -Eo '/\S+/(ld-linux[^/ ]*|lib(c|m|gcc_s))\.so\S*' | xargs cp --parents --dereference -t runtime
+ldd "$PROGRAMS/portolan" | grep -Eo '/\S+/(ld-linux[^/ ]*|lib(c|m|gcc_s))\.so\S*' | copy_libraries runtime
 mapfile -t bases < <(awk '$1 == "FROM" && $2 ~ /:/ && !seen[$2]++ { print $2 }' "$root/Dockerfile")
 from_directory "${bases[0]}" builder scratch
 from_directory "${bases[1]}" runtime scratch
@@ -83,7 +95,7 @@ with_programs() {
   chmod 755 "$directory"
   install -D -t "$directory/bin" "${@:2}"
   ldd "${@:2}" /bin/bash 2>/dev/null | awk '/^\t.*\// { print $(NF - 1) }' | sort -u >libraries || true
-  xargs cp --parents --dereference -t "$directory" <libraries
+  copy_libraries "$directory" <libraries
   from_directory "$1" "$directory" scratch "ENTRYPOINT [\"/bin/${2##*/}\"]"
   images+=("$1")
 }
