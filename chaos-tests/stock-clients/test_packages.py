@@ -5,7 +5,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 import grpc
-from callers import CALLERS, PACKAGED, Clients
+from callers import CALLERS, COMMANDS, PACKAGED, Caller, Clients
 from lab import PLANES, PORTOLAN
 
 
@@ -56,7 +56,18 @@ class Packages(Clients):
             with self.subTest(algorithm):
                 self.start(PACKAGED)
 
-    def relay(self):
+    def test_a_certificate_for_another_address_is_refused(self):
+        self.publish([self.backend("pod")])
+        address, sent = self.relay(certificate="west")
+        line = f"bootstrap grpc --topology topology.json --zone east-a --server {address} --tls-ca {self.folder}/certs/ca.pem"
+        bootstrap = self.output(PORTOLAN, *line.split())
+        for kind in PACKAGED:
+            self.addCleanup(Caller(kind, COMMANDS[kind], "cart.shop", bootstrap).stop)
+        # These start later, so the others have had time to connect.
+        self.start(PACKAGED)
+        self.assertEqual(sent, set())
+
+    def relay(self, certificate="east"):
         """A TLS server in front of the control plane, which takes tokens only on Kubernetes, and the tokens sent to it."""
         upstream, address, sent = self.dial(f"{PLANES['east']}:7445"), f"{PLANES['east']}:7446", set()
 
@@ -67,7 +78,7 @@ class Packages(Clients):
                 return grpc.stream_stream_rpc_method_handler(lambda requests, _: forward(requests))
 
         server = grpc.server(ThreadPoolExecutor(16), [Relay()])
-        identity = [(self.folder / f"certs/{name}.pem").read_bytes() for name in ("east-key", "east")]
+        identity = [(self.folder / f"certs/{name}.pem").read_bytes() for name in (f"{certificate}-key", certificate)]
         server.add_secure_port(address, grpc.ssl_server_credentials([identity]))
         server.start()
         self.addCleanup(server.stop, 0)

@@ -2,6 +2,7 @@
 'use strict';
 
 const fs = require('node:fs');
+const net = require('node:net');
 const grpc = require('@grpc/grpc-js');
 const { registerPicker } = require('./balancer');
 
@@ -56,6 +57,22 @@ function token(file) {
 }
 
 /**
+ * grpc-js sends any host as the TLS server name, and Node.js refuses an IP address there. Without a server name, Node.js
+ * verifies the certificate against the host.
+ * @param {grpc.ChannelCredentials} credentials
+ * @returns {void}
+ */
+function allowIpAddresses(credentials) {
+  const stock = credentials._createSecureConnector.bind(credentials);
+  credentials._createSecureConnector = (...args) => {
+    const connector = stock(...args);
+    const options = Reflect.get(connector, 'connectionOptions');
+    if (net.isIP(options.servername)) delete options.servername;
+    return connector;
+  };
+}
+
+/**
  * @param {Server} server
  * @returns {grpc.ChannelCredentials | undefined} nothing if the server's first known credentials are not `tls`
  */
@@ -64,6 +81,7 @@ function tls(server) {
   if (chosen?.type !== 'tls') return undefined;
   const files = ['ca_certificate_file', 'private_key_file', 'certificate_file'].map((key) => chosen.config?.[key]);
   const credentials = grpc.credentials.createSsl(...files.map((file) => (file ? fs.readFileSync(file) : null)));
+  allowIpAddresses(credentials);
   const file = server.call_creds?.find(({ type }) => type === 'jwt_token_file')?.config?.jwt_token_file;
   return file ? credentials.compose(token(file)) : credentials;
 }
