@@ -18,7 +18,7 @@ from collections.abc import Iterable, Iterator
 from typing import Any
 
 Json = Any
-FORMAT_VERSION = 57
+FORMAT_VERSION = 61
 PRELUDE = """#![allow(warnings, reason = "the program is only compiled, and uses deprecated items")]
 #![deny(ambiguous_glob_imports)]
 use std::marker::PhantomData as Is;
@@ -132,6 +132,8 @@ class Crate:
 
     def path(self, path: Json, bindings: Iterable[str] = ()) -> str:
         name = self.name(path["id"])
+        if name == "std::sync::atomic::Atomic":  # Only its aliases, such as `AtomicU64`, are stable.
+            return name + self.arguments(path["args"]).strip("<>").capitalize()
         return name if name == "_" else name + self.arguments(path["args"], bindings)
 
     def arguments(self, value: Json, bindings: Iterable[str] = ()) -> str:
