@@ -10,6 +10,8 @@ use super::parameters::*;
 
 /// An older probe says nothing about the present.
 const FRESH: Duration = Duration::from_secs(5);
+/// The longest time between probes while their result could end an outage.
+const URGENT: Duration = Duration::from_secs(2);
 /// While symptoms last and probes are answered, the time between them doubles from the first of these to the second.
 const PROBE_EVERY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 /// So many calls without a success are more than chance, on a path whose errors are rare.
@@ -42,11 +44,10 @@ impl Reach {
     }
 
     pub(super) fn observe_probe(&mut self, probe: &Probe) {
-        if probe.answered {
-            self.probes_blocked = false;
-        } else if self.last_success.is_some_and(|at| at > probe.started + REPORTED && at < probe.started + FRESH) {
-            self.probes_blocked = true;
-        }
+        // An earlier report may be late, and hold calls from before the probe.
+        let after = probe.started + 2 * REPORTED..probe.started + FRESH;
+        let is_refuted = self.last_success.is_some_and(|at| after.contains(&at));
+        self.probes_blocked = !probe.answered && (self.probes_blocked || is_refuted);
     }
 
     /// For how long calls have been started without any success.
@@ -89,7 +90,7 @@ impl Reach {
 
     /// Whether to probe now, given that there are symptoms. It is `urgent` while the paths in use are in trouble too.
     pub(super) fn wants_probe(&mut self, urgent: bool, now: Duration) -> bool {
-        let (first, longest) = (PROBE_EVERY.0, if urgent { FRESH } else { PROBE_EVERY.1 });
+        let (first, longest) = (PROBE_EVERY.0, if urgent { URGENT } else { PROBE_EVERY.1 });
         let earlier = self.requested.filter(|(at, _)| now < *at + 2 * longest);
         let wait = |count: u32| first.saturating_mul(1 << count.saturating_sub(1).min(8)).min(longest);
         // A probe from before the calls stopped does not tell why they did.

@@ -14,6 +14,7 @@ mod history;
 mod identities;
 mod noisy_faults;
 mod ordinary_day;
+mod probes;
 mod outages;
 mod random;
 mod recovery;
