@@ -93,6 +93,11 @@ impl Path {
         self.avoided.as_ref().is_some_and(|avoided| avoided.is_unreachable() && avoided.cap() == 0.0)
     }
 
+    /// Whether it is held at a share that should not overload its destination.
+    pub(super) fn is_overloaded(&self) -> bool {
+        self.avoided.as_ref().is_some_and(|avoided| avoided.overloaded)
+    }
+
     /// Calls per second, by the last report of each caller.
     pub(super) fn latest(&self, now: Duration) -> Counts {
         self.callers.latest(now)

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::counts::{Counts, Signal};
+use super::counts::{Counts, Signal, binomial};
 use super::endpoints::Generation;
 use super::model::{Evidence, PathState};
 use super::parameters::*;
@@ -108,12 +108,19 @@ impl Avoided {
         !self.is_unreachable() && !self.overloaded && self.bad == Counts::default()
     }
 
-    /// Whether this error `ratio` describes it better than its evidence does. `answers` is the result of the last probe.
-    fn is_outdone_by(&self, ratio: f64, answers: bool) -> bool {
-        match self.evidence {
+    /// Takes the errors of these `calls` as its evidence, if they describe it better. `answers` is the result of the last probe.
+    fn follow(&mut self, calls: Counts, usual: f64, answers: bool) {
+        let (ratio, least) = (calls.errors(), calls.at_best());
+        let is_outdone = match self.evidence {
             Evidence::NoConnection => answers && ratio < TOTAL_FAILURE,
-            Evidence::Errors { ratio: before, .. } => ratio > before,
-            _ => ratio > 0.5,
+            // Otherwise the small samples of tests would raise any ratio to an outage.
+            Evidence::Errors { ratio: before, .. } => {
+                least.errors() > before && binomial(least.failed, least.finished, before) >= DECISION
+            }
+            Evidence::Latency { .. } => least.mostly_fail(),
+        };
+        if is_outdone {
+            (self.evidence, self.bad) = (Evidence::Errors { ratio, reference: usual }, calls);
         }
     }
 
@@ -231,7 +238,19 @@ impl Recovery<'_> {
             || (avoided.collapsed && avoided.step.is_none() && self.scope.has_room(self.to, 0.0))
     }
 
+    /// Whether other paths that work have room for all calls of `path`.
+    fn is_replaceable(&self, path: &Path) -> bool {
+        let is_full = |it: &Path| it.is_forced() || it.is_overloaded();
+        let working =
+            self.others.iter().filter(|(_, it)| it.share > SAMPLE && !is_full(it) && !it.is_down(self.scope.now));
+        working.filter_map(|(to, _)| self.scope.room(to, 1.0)).sum::<f64>() >= path.share * self.rate
+    }
+
     fn examine(&self, path: &Path, avoided: &Avoided) -> Option<Finding> {
+        // It may hang at any load. If it is overloaded, its queue drains soonest without calls.
+        if avoided.overloaded && path.run.at_best().fails_altogether() && self.is_replaceable(path) {
+            return Some(Finding::Faulty);
+        }
         let is_unproven = avoided.floor > 0.0 && self.scope.is_unproven(self.to);
         let falls_behind = (avoided.overloaded || is_unproven) && self.scope.falls_behind(self.to, path);
         let is_queued = falls_behind || (avoided.overloaded && self.has_new_queue(path, avoided));
@@ -264,10 +283,10 @@ impl Recovery<'_> {
 
     /// Acts on the path's calls. Returns whether they have shown the capacity of its destination.
     pub(super) fn advance(&self, path: &mut Path) -> bool {
-        let (scope, now, failing) = (self.scope, self.scope.now, path.errors().map(|it| it.comparison));
+        let (scope, now, failing) = (self.scope, self.scope.now, path.errors());
         let Some(avoided) = &mut path.avoided else { return false };
-        if let Some(failing) = failing.filter(|it| avoided.is_outdone_by(it.level, scope.answers(self.to))) {
-            (avoided.evidence, avoided.bad) = (failing.evidence(), path.history.last(PERSISTENT));
+        if let Some(failing) = failing {
+            avoided.follow(failing.calls, failing.comparison.reference, scope.answers(self.to));
         }
         // Trying for more room costs nothing if the calls would fail anyway, unless the destination collapses again.
         if (avoided.overloaded && self.fails_elsewhere()) || (scope.drops() && !avoided.is_unreachable()) {
@@ -353,13 +372,15 @@ impl Recovery<'_> {
 
     /// Lowers the limit to a share that should not overload the destination, or to nothing, and sets the next test.
     fn take_back(&self, path: &mut Path, avoided: &mut Avoided, found: Finding) {
-        // The destination's own callers stay, so the moved calls make up for all of its excess.
-        let excess = self.scope.excess(self.to) * self.scope.flow(self.to) / self.scope.movers;
-        let relief = path.share - excess / self.rate.max(f64::EPSILON);
+        let relief = path.share - self.scope.surplus(self.to, self.rate);
         let share = if avoided.step.is_some() { avoided.floor } else { relief.min(avoided.floor * RELIEF) };
         avoided.relapses += u32::from(avoided.overloaded && avoided.step.is_some() && avoided.evidence.errors() > 0.5);
         avoided.hold(if found == Finding::Overloaded { share.max(FIRST_SHARE.0) } else { 0.0 });
         path.strikes = path.strikes.saturating_add(u32::from(!avoided.is_unconfirmed()));
+        // Hung calls look like a queue before they fail.
+        if found == Finding::Faulty {
+            avoided.follow(path.run, self.scope.service.errors(), false);
+        }
         if avoided.is_unconfirmed() || avoided.is_unreachable() {
             avoided.bad = path.run;
         }

@@ -219,4 +219,10 @@ impl Scope<'_> {
             Some(self.proven()).filter(|it| *it > 0.0).unwrap_or(f64::INFINITY).min(capacity.measured.load / 2.0);
         (1.0 - least.max(RELIEF * capacity.served()) / capacity.measured.load).max(0.0)
     }
+
+    /// The share that a source with this `rate` must take back from `destination`. The destination's own callers stay, so the
+    /// sources that move calls make up for all of its excess.
+    pub(super) fn surplus(&self, destination: &Locality, rate: f64) -> f64 {
+        self.excess(destination) * self.flow(destination) / self.movers / rate.max(f64::EPSILON)
+    }
 }

@@ -140,7 +140,7 @@ impl Shift {
     fn sample_avoided(&mut self, field: &Field<'_>) -> bool {
         let new = Vec::from_iter(field.allowed.iter().filter(|to| {
             let path = &field.paths[*to];
-            let is_limited = path.cap().is_some() && !path.avoided.as_ref().is_some_and(|it| it.overloaded);
+            let is_limited = path.cap().is_some() && !path.is_overloaded();
             is_limited && !self.involves(to) && (!path.is_unreachable() || field.scope.answers(to))
         }));
         let sample = Sampled { since: field.scope.now, share: 0.0, on_trial: true };
@@ -167,6 +167,14 @@ impl Shift {
         // A short comparison says little about the levels, and may catch no fast call in progress at all.
         let compared = self.compared.filter(|it| it.signal == usual.signal && it.reference > 0.0);
         Comparison { reference: compared.map_or(usual.reference, |it| it.reference), ..usual }.evidence()
+    }
+
+    /// The calls of a sampled path, if they clearly fail less than the origins do. Those may have become worse since the tie.
+    pub(super) fn milder_errors(&self, to: &Locality, path: &Path) -> Option<(Evidence, Counts)> {
+        let own = path.errors().map_or_else(|| path.history.last(usize::MAX), |it| it.calls);
+        let evidence = Evidence::Errors { ratio: own.errors(), reference: self.symptom.comparison.reference };
+        let is_milder = self.symptom.calls.against(own, Signal::Errors).is_worse(VERDICT);
+        (is_milder && self.signal() == Signal::Errors && self.sampled.contains_key(to)).then_some((evidence, own))
     }
 
     /// Whether it has found nothing better, and only samples.

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use super::sides::{by_caller, is_paying, lead};
+use super::sides::{by_caller, is_paying, lag, lead, newest_spans};
 use super::{Field, REMAINDER, Sampled, Shift};
 use crate::estimate::counts::{Comparison, Counts, Signal};
 use crate::estimate::parameters::*;
 use crate::estimate::path::PathMap;
 use crate::names::Locality;
+use crate::plan::Reason;
 
 impl Shift {
     /// Follows the served shares, which may have made or unmade origins.
@@ -100,7 +101,7 @@ impl Shift {
         let needed = if signal == Signal::Latency { VERDICT / 2.0 } else { DECISION };
         let is_better = |to: &Locality| match self.sampled.get(to) {
             Some(sampled) if sampled.on_trial => self.may_return(to, here, field),
-            Some(_) => (lead(to) >= needed).then_some(true),
+            Some(_) => (lead(to) >= needed || self.has_caught_up(to, here, field)).then_some(true),
             None => (lead(to) >= 2.0 * DECISION).then_some(true),
         };
         let capped = self.origins.keys().chain(self.sampled.keys());
@@ -125,6 +126,30 @@ impl Shift {
         !decided.is_empty()
     }
 
+    /// Whether a tie with the origins' calls `here` goes to the path to `to`: the plan without faults has it, or it is in the
+    /// region that they have left.
+    fn wins_ties(&self, to: &Locality, here: Counts, field: &Field<'_>) -> bool {
+        let is_near = |to| field.scope.is_in_region(to);
+        let is_nearer =
+            field.paths[to].share_without_limits > 0.0 || (is_near(to) && !self.origins.keys().any(is_near));
+        is_nearer && !here.fails_altogether()
+    }
+
+    /// Whether a path that was left for failing most calls now seems to win a tie. A sample cannot warm its cache.
+    fn has_caught_up(&self, to: &Locality, here: Counts, field: &Field<'_>) -> bool {
+        let (own, fault) = ([&*field.paths[to]], field.paths[to].fault());
+        (self.signal() == Signal::Errors && matches!(fault, Some((Signal::Errors, _, 0.5..))))
+            && self.wins_ties(to, here, field)
+            && newest_spans(&[], &own, field.scope.now).any(|(_, own)| lag(here, own, fault) <= -HINT)
+    }
+
+    /// Whether its calls can only go to localities in their hold-down, where the plan without faults has them. Errors that are
+    /// the same there are no reason to stay.
+    pub(super) fn is_failback(&self, here: Counts, field: &Field<'_>) -> bool {
+        let is_held = |to| field.scope.planned(to).is_some_and(|it| it.because == Reason::HeldDown);
+        self.signal() == Signal::Errors && !here.fails_altogether() && self.candidates(field).all(is_held)
+    }
+
     /// Restores the avoided paths that have passed their trial, as the last calls leave the origins.
     pub(super) fn restore_passed(&mut self, here: Counts, field: &mut Field<'_>) {
         let passed =
@@ -144,12 +169,7 @@ impl Shift {
         // Its slowness does not matter while the origins fail.
         let fault = path.fault().filter(|(signal, ..)| *signal == Signal::Errors || *signal == self.signal());
         let (own, (signal, usual, left_at)) = (path.run, fault.unwrap_or_default());
-        let level = here.level(signal);
-        let worse = match signal {
-            Signal::Errors => (2.0 * level / (1.0 + level)).max(level + 0.05),
-            Signal::Latency => LATENCY_RATIO * level,
-        };
-        let strength = own.at_worst().favors(signal, level, worse.max(usual + 0.7 * (left_at - usual)));
+        let (level, strength) = (here.level(signal), lag(here, own, fault));
         if strength <= -DECISION {
             let is_below = |gap: f64, needed: f64| own.favors(signal, usual, left_at.min(usual + gap)) <= -needed;
             // The more calls fail here, the less a mistake costs.
@@ -157,11 +177,9 @@ impl Shift {
                 || (signal == Signal::Errors && is_below(WORST_GAP.max(level / 2.0), DECISION));
             return (fault.is_none() || is_healed || self.has_lasted(field.scope.now)).then_some(true);
         }
-        // A tie goes to the plan without faults.
         let is_tie = self.resembles(here, own) >= DECISION && !here.against(own, self.signal()).is_worse(HINT / 2.0);
-        let is_pointless = is_tie && (path.share_without_limits == 0.0 || here.fails_altogether());
         let is_worse = strength >= DECISION || own.at_best().against(here, signal).is_worse(HINT);
-        (is_pointless || is_worse).then_some(false)
+        (is_worse || (is_tie && !self.wins_ties(to, here, field))).then_some(false)
     }
 }
 

@@ -30,6 +30,18 @@ pub(super) fn sides(here: &[&Path], there: &[&Path]) -> (Counts, Counts) {
     (all(here) + absent.scaled(-1.0), all(there))
 }
 
+/// The strength with which the calls `there` are clearly worse than those `here`, rather than alike. If their path was left
+/// for a [fault](Path::fault), worse means that most of it remains.
+pub(super) fn lag(here: Counts, there: Counts, fault: Option<(Signal, f64, f64)>) -> f64 {
+    let (signal, usual, left_at) = fault.unwrap_or_default();
+    let level = here.level(signal);
+    let worse = match signal {
+        Signal::Errors => (2.0 * level / (1.0 + level)).max(level + 0.05),
+        Signal::Latency => LATENCY_RATIO * level,
+    };
+    there.at_worst().favors(signal, level, worse.max(usual + 0.7 * (left_at - usual)))
+}
+
 /// Whether some caller fails more `here` than `there`, with this `strength`.
 pub(super) fn is_paying(here: &ByCaller, there: &ByCaller, strength: f64) -> bool {
     let needed = strength + (here.len() as f64).ln();

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::sides::{by_caller, is_partial, is_paying, sides};
+use super::sides::{by_caller, is_partial, is_paying, lag, sides};
 use super::{End, Field, REMAINDER, Shift};
 use crate::estimate::STEP;
 use crate::estimate::counts::{Counts, Signal};
@@ -75,8 +75,11 @@ impl Shift {
         }
         let is_strained =
             |to: &Locality| field.scope.is_beyond_proof(to) && field.scope.falls_behind(to, &field.paths[to]);
-        let is_as_bad = |to: &Locality| is_strained(to) || self.is_as_bad(to, here, &receivers, field.paths);
-        let as_bad = Vec::from_iter(receivers.iter().filter(|to| is_overdue || is_as_bad(to)));
+        let is_as_bad = |to: &Locality| match self.is_failback(here, field) {
+            true => field.paths[to].run.at_best().against(here, Signal::Errors).is_worse(VERDICT),
+            false => self.is_as_bad(to, here, &receivers, field.paths),
+        };
+        let as_bad = Vec::from_iter(receivers.iter().filter(|to| is_overdue || is_strained(to) || is_as_bad(to)));
         if !as_bad.is_empty() {
             // Calls that mostly fail in a queue need more room, which the next tier may have. In an outage, they lose nothing there.
             let is_full = |to: &&Locality| field.scope.are_queued(to, field.paths[*to].run);
@@ -147,10 +150,16 @@ impl Shift {
             Signal::Latency => is_spared && !(kept < 0.55 && self.open.are_in_doubt()),
             Signal::Errors => is_better && (self.steps == 0 || self.evidence + compared.strength >= VERDICT),
         };
+        // A tie takes half of the calls back, which is enough to warm a cache.
+        let returns = !is_clear && lag(here, there, None) <= -HINT && self.is_failback(here, field);
+        if returns && kept < 0.505 {
+            return Some(End::Void);
+        }
         // A receiver that begins to queue has no room for more. It takes two reports to see a queue grow.
         let is_early = now < origins[0].settled + 2 * (REPORTED - STEP);
         let is_queued = |to| here.errors() < 0.5 && field.scope.queue(to, &field.paths[to]).is_some();
-        if !is_clear || receivers.iter().any(|to| field.scope.is_beyond_proof(to) && (is_early || is_queued(to))) {
+        let may_be_full = |to| field.scope.is_beyond_proof(to) && (is_early || is_queued(to));
+        if !(is_clear || returns) || receivers.iter().any(may_be_full) {
             return None;
         }
         // Leaving an overloaded origin entirely would only move the overload, even if every call fails in its queue.
@@ -159,8 +168,9 @@ impl Shift {
             field.scope.is_unproven(to) && (!here.fails_altogether() || field.scope.has_collapsed(to, here, diverted))
         };
         let is_overload = signal == Signal::Errors && self.overloaded.iter().any(is_over);
-        // A long queue fails calls until it has drained.
-        if !is_overload && !self.overloaded.is_empty() && self.has_helped() && now < origins[0].settled + LASTING {
+        // A long queue fails calls until it has drained. Waiting for that is worth it only if they fit nowhere else.
+        let is_draining = !self.overloaded.is_empty() && self.has_helped() && now < origins[0].settled + LASTING;
+        if is_draining && !is_overload && !(here.fails_altogether() && self.room(receivers, field) >= whole * kept) {
             return None;
         }
         // At half of the calls, it shows whether the symptom follows them.

@@ -28,6 +28,8 @@ use crate::plan::{PlannedLocality, Reason};
 
 /// The time constant of a source's calls per second.
 const RATE_OVER: Duration = Duration::from_millis(1500);
+/// A smaller part of its calls is too noisy to stand for all of them at that speed.
+const LEAST_PART: f64 = 0.1;
 /// For how long after a restart plans may lack other clusters.
 const STARTING: Duration = Duration::from_secs(10);
 
@@ -74,13 +76,13 @@ impl Paths {
         let elapsed = scope.now.saturating_sub(std::mem::replace(&mut self.evaluated, scope.now));
         self.follow_plan(scope);
         self.absorb(scope);
-        let latest: f64 = self.paths.values().map(|path| path.latest(scope.now).issued).sum();
         let weight = if self.rate > 0.0 { elapsed.div_duration_f64(RATE_OVER).min(1.0) } else { 1.0 };
-        // Dropped calls are in no report, so those of earlier shares would count twice.
+        // Dropped calls are in no report, so the paths that have reported on their present shares stand for all calls.
         self.dropped = scope.source.plan.dropped();
-        if self.dropped == 0.0 || self.paths.values().all(|path| path.has_reported(scope.now)) {
-            self.rate += (latest - (1.0 - self.dropped) * self.rate) * weight;
-        }
+        let current = || self.paths.values().filter(|path| self.dropped == 0.0 || path.has_reported(scope.now));
+        let part = if self.dropped == 0.0 { 1.0 } else { current().map(|path| path.share).sum() };
+        let latest: f64 = current().map(|path| path.latest(scope.now).issued).sum();
+        self.rate += (latest - part * self.rate) / part.max(LEAST_PART) * weight;
         if self.has_trouble() {
             self.add(scope.usable());
         } else {
@@ -170,7 +172,7 @@ impl Paths {
         inflow.planned += path.share * self.rate;
         inflow.calls += path.latest(now);
         inflow.troubled |= path.is_troubled() || self.shift.as_ref().is_some_and(|shift| shift.involves(destination));
-        inflow.is_held |= path.share_without_limits == 0.0 && path.avoided.as_ref().is_some_and(|it| it.overloaded);
+        inflow.is_held |= path.share_without_limits == 0.0 && path.is_overloaded();
         inflow.is_displaced |= path.displaced() > 0.0;
     }
 
@@ -286,8 +288,11 @@ impl Paths {
         });
         let (state, evidence, since, share_before, enforced) = match (&path.avoided, shifted, &path.covered) {
             (Some(it), ..) => (it.state(), it.evidence, it.since, it.share_before, is_enforced(it, modes)),
-            (_, Some((it, since)), _) if it.confirmed => (Degraded, it.evidence(), since, it.share_before(to), true),
-            (_, Some((it, since)), _) => (Suspect, it.symptom.comparison.evidence(), since, it.share_before(to), true),
+            (_, Some((it, since)), _) => {
+                let (state, evidence) =
+                    if it.confirmed { (Degraded, it.evidence()) } else { (Suspect, it.symptom.comparison.evidence()) };
+                (state, it.milder_errors(to, path).map_or(evidence, |it| it.0), since, it.share_before(to), true)
+            }
             (.., Some(it)) => (it.zone.state, it.zone.evidence, it.since, it.share_before, it.is_enforced),
             _ => path.suspect.map(|it| (Suspect, it.symptom.comparison.evidence(), it.since, it.share, false))?,
         };

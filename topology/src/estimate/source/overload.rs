@@ -31,9 +31,7 @@ impl Paths {
                 let usual = Counts::at(Signal::Latency, scope.latency(), 1.0);
                 let evidence = calls.against(usual, Signal::Latency).evidence();
                 let mut avoided = Avoided::new(evidence, now, path.share, scope.generation(to));
-                // The destination's own callers stay, so the moved calls make up for all of its excess.
-                let excess = scope.excess(to) * scope.flow(to) / self.rate.max(f64::EPSILON);
-                avoided.hold(path.share - excess.clamp(0.25 * displaced, 0.8 * displaced));
+                avoided.hold(path.share - scope.surplus(to, self.rate).clamp(0.25 * displaced, 0.8 * displaced));
                 path.avoid(avoided, scope.hold_down(), now);
                 relieved = true;
                 self.shift.take_if(|shift| shift.origins.contains_key(to));

@@ -177,8 +177,9 @@ impl Paths {
         let ties = shift.sampled.iter().map(|(to, sampled)| (to, &sampled.since));
         for (to, since) in shift.origins.iter().chain(ties) {
             let Some(path) = self.paths.get_mut(to).filter(|path| path.avoided.is_none()) else { continue };
-            let mut avoided = Avoided::new(shift.evidence(), *since, shift.share_before(to), scope.generation(to));
-            avoided.bad = if is_confirmed { shift.symptom.calls } else { Counts::default() };
+            let (evidence, bad) = shift.milder_errors(to, path).unwrap_or((shift.evidence(), shift.symptom.calls));
+            let mut avoided = Avoided::new(evidence, *since, shift.share_before(to), scope.generation(to));
+            avoided.bad = if is_confirmed { bad } else { Counts::default() };
             if end == End::Streams {
                 path.callers.hold_open_calls();
             }

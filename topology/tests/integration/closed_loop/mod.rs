@@ -14,8 +14,8 @@ mod history;
 mod identities;
 mod noisy_faults;
 mod ordinary_day;
-mod probes;
 mod outages;
+mod probes;
 mod random;
 mod recovery;
 mod regret;
@@ -24,6 +24,7 @@ mod run;
 mod stored;
 mod survey;
 mod survivors;
+mod ties;
 mod world;
 
 /// The seeds to try.

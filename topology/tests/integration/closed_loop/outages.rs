@@ -237,3 +237,16 @@ fn an_outage_of_a_zone_that_is_no_longer_needed_does_not_make_a_partial_fault_mo
         Ok(())
     });
 }
+
+/// The retries fill its queue, as a surge would.
+#[test]
+fn a_zone_that_fails_every_call_is_not_given_time_to_drain_beside_an_idle_one() {
+    each_seed(|seed| {
+        let mut world = World::new(&[&[3, 12]], &[], seed).with_capacity(80.0).with_callers(0, 1, 100.0);
+        (world.callers[0].retries, world.queue) = (2, 0.4);
+        let mut run = Run::new(world).for_outages();
+        run.run(40.0).world.zones[0].fault = failing(1.0);
+        expect!(run, run.run(15.0).fraction(45.0..55.0, |calls| calls.by_zone[0]), <= 0.02);
+        Ok(())
+    });
+}

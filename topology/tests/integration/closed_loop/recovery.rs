@@ -93,3 +93,32 @@ fn calls_that_overload_one_zone_do_not_go_back_to_one_that_fails_them_all() {
         });
     }
 }
+
+/// A region whose paths all show an outage may be left without a failover target.
+#[test]
+fn the_few_calls_of_a_test_do_not_turn_a_partial_fault_into_an_outage() {
+    each_seed(|seed| {
+        let mut run = Run::new(World::standard(100.0, seed));
+        run.run(30.0).world.zones[0].fault = failing(0.7);
+        for _ in 0..900 {
+            let is_outage = |it: &PathStatus| matches!(it.evidence, Evidence::Errors { ratio: 0.9.., .. });
+            expect!(run, run.run(1.0).paths().iter().any(is_outage), == false);
+        }
+        Ok(())
+    });
+}
+
+/// The zones of all callers are cut off. The one that is left hangs as it takes over, which at first looks like an overload.
+#[test]
+fn a_zone_that_is_held_for_overload_is_left_if_all_its_calls_hang() {
+    each_seed(|seed| {
+        let (world, cut) = (World::new(&[&[3, 6, 3, 3], &[20, 20]], &[100], seed), [0, 2, 3]);
+        let mut run = Run::new(cut.into_iter().fold(world, |it, zone| it.with_callers(zone, 1, 100.0))).for_outages();
+        run.run(40.0);
+        cut.into_iter().for_each(|zone| run.world.zones[zone].fault = DROPPED);
+        run.run(2.0).world.zones[1].fault.hung = 1.0;
+        expect!(run, run.run(18.0).fraction(47.0..60.0, |calls| calls.by_zone[1]), == 0.0);
+        expect!(run, run.paths().iter().any(|it| matches!(it.evidence, Evidence::Latency { .. })), == false);
+        Ok(())
+    });
+}

@@ -233,3 +233,20 @@ fn a_trial_does_not_hide_that_a_zone_has_collapsed() {
         });
     }
 }
+
+/// Their limits rise at different times, so that one of them has always just changed.
+#[test]
+fn drops_for_several_zones_end_soon_after_demand_falls() {
+    for after in [40.0, 50.0, 60.0] {
+        each_seed(|seed| {
+            let mut world = World::new(&[&[40, 2, 3, 4]], &[], seed).with_capacity(62.5).with_callers(0, 2, 1000.0);
+            (world.queue, world.lagging) = (2.0 * world.deadline, true);
+            let mut run = Run::new(world).for_outages();
+            run.run(40.0).world.zones[0].fault = DROPPED;
+            let fell = run.run(after).time();
+            run.world.callers.iter_mut().for_each(|caller| caller.rate /= 5.0);
+            expect!(run, run.run(40.0).success(fell + 15.0..fell + 40.0), >= 0.99);
+            Ok(())
+        });
+    }
+}
