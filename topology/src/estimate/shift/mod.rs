@@ -193,12 +193,12 @@ impl Shift {
         self.signal() == Signal::Latency && self.origins(paths).iter().any(recurs)
     }
 
-    /// Whether the symptom cannot have ended by itself as the calls left: most calls or all callers had errors, or a burst came again while
-    /// the receivers clearly did better.
+    /// Whether the symptom cannot have ended by itself as the calls left: most calls had errors, all callers had
+    /// errors that were no timeouts, or a burst came again while the receivers clearly did better.
     pub(super) fn needs_no_test(&self, paths: &PathMap, now: Duration) -> bool {
         let has_recurred = |path: &&Path| path.bursts.recur(now) && path.bursts.has_begun(self.trial_began);
         match self.signal() {
-            Signal::Errors => !self.is_partial || self.symptom.calls.mostly_fail(),
+            Signal::Errors => !(self.is_partial || self.queued) || self.symptom.calls.mostly_fail(),
             _ => self.compared.is_some_and(|it| it.is_worse(DECISION)) && self.origins(paths).iter().any(has_recurred),
         }
     }

@@ -169,7 +169,9 @@ impl Paths {
         // Trouble may end by itself, or with the demand. An overload lasts until calls leave, and returns with them.
         // In a service's first seconds, any load is more than it has carried.
         let is_loaded = !shift.overloaded.is_empty() && (shift.steps > 0 || scope.proven() > 0.0);
-        let has_lasted = relapses + u32::from(shift.has_helped()) + u32::from(is_loaded) >= 2;
+        // At a load that the pods have carried, short bursts in a row are pauses.
+        let has_lasted = relapses + u32::from(shift.has_helped()) + u32::from(is_loaded) >= 2
+            && (is_loaded || shift.symptom.seconds > PERSISTENT);
         let demand_stays = self.rate >= RELIEF * shift.rate * (1.0 - shift.severity());
         let relieved = queued && has_lasted && demand_stays && !shift.is_shared;
         let is_confirmed = shift.needs_no_test(&self.paths, now);

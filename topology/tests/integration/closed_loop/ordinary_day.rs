@@ -177,7 +177,7 @@ fn a_job_calls_a_slow_method() {
 /// Each pod stops about twice a minute, for longer than the deadline.
 #[test]
 fn pods_everywhere_pause_for_garbage_collection() {
-    each_seed_and(&[18, 20], |seed| {
+    each_seed_and(&[18, 20, 74, 89, 181], |seed| {
         let (mut run, mut random) = (Run::new(World::standard(60.0, seed)), Random(!seed));
         (run.world.lagging, run.world.deadline) = (true, 0.5);
         let mut pauses = [[0.0; 3]; 6].map(|pods| pods.map(|_| random.between(0.0, 30.0)));
