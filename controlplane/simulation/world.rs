@@ -22,6 +22,8 @@ pub struct Pod {
     pub service: String,
     pub locality: Locality,
     pub state: PodState,
+    /// When it first was ready.
+    pub ready_since: Option<u64>,
     /// When it was removed from its EndpointSlice.
     pub removed: Option<u64>,
 }
@@ -326,6 +328,9 @@ impl World {
             }
             _ => {}
         }
+        for pod in self.pods.values_mut().filter(|pod| pod.state.is_ready()) {
+            pod.ready_since.get_or_insert(self.now);
+        }
     }
 
     /// Notes that the control plane of `cluster` may see its pods for the first time when it starts.
@@ -356,7 +361,7 @@ impl World {
             }
             for _ in here.len()..pods {
                 self.addresses += 1;
-                let pod = Pod { service: service.to_owned(), locality, state, removed: None };
+                let pod = Pod { service: service.to_owned(), locality, state, ready_since: None, removed: None };
                 let address = Ipv4Addr::from(0x0a00_0000 + self.addresses).into();
                 self.pods.insert(address, pod);
                 if self.failed_until.get(&(cluster, service.to_owned())).is_some_and(|until| self.now < *until) {

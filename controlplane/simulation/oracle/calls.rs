@@ -403,6 +403,14 @@ impl Caller<'_> {
         }
     }
 
+    /// What warm-up leaves of the `capacity` of a pod of `backend` in the client's zone, on average.
+    fn warm(&self, backend: &str, capacity: Option<f64>) -> Option<f64> {
+        let pods = self.world.started(backend).filter(|pod| pod.locality == self.client.locality);
+        let ages = pods.filter_map(|pod| Some(self.world.now.saturating_sub(pod.ready_since? + NOTICE)));
+        let fractions = Vec::from_iter(ages.map(|age| self.rules.warm_fraction(age)));
+        Some(capacity? * fractions.iter().sum::<f64>() / fractions.len().max(1) as f64)
+    }
+
     /// Whether the client's calls are in its own zone. `None` if they need not be.
     pub fn is_home(&self, report: &mut Report) -> Option<bool> {
         let (own, call) = (self.client.locality, &self.client.call);
@@ -424,11 +432,12 @@ impl Caller<'_> {
             && route.is_none_or(|it| it.canary_percent == 0 || has_pods(&canary_of(&call.service)))
             && self.is_allowed(own)
             && !self.rules.is_drained(own.cluster, own)
-            && self.has_room(own)
+            && self.fits(own, self.warm(&call.service, self.rules.capacity()))
             && prefers_zone;
         let home: f64 = self.flows().iter().filter(|flow| flow.group.locality == own).map(|flow| flow.share).sum();
         let canary = route.map_or(0.0, |it| f64::from(it.canary_percent) / 100.0);
-        let canary_fits = self.takes(&canary_of(&call.service), canary, own, self.rules.canary_capacity());
+        let backend = canary_of(&call.service);
+        let canary_fits = self.takes(&backend, canary, own, self.warm(&backend, self.rules.canary_capacity()));
         let is_home = home > if canary_fits { 1.0 } else { 1.0 - canary } - TOLERANCE;
         report.excuse(Excuse::StartingPods, looks_failed && belongs && !is_home);
         (belongs && !looks_failed).then_some(is_home)

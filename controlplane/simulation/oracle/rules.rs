@@ -48,6 +48,13 @@ impl<'a> Rules<'a> {
         self.field("capacity")["requestsPerSecond"].as_f64()
     }
 
+    /// The fraction of its capacity that a pod has `age` seconds after it became ready.
+    pub fn warm_fraction(&self, age: u64) -> f64 {
+        let window = self.field("loadBalancer")["warmup"]["window"].as_str();
+        let seconds = window.map(|it| it.trim_end_matches('s').parse::<f64>().unwrap());
+        seconds.map_or(1.0, |window| (age as f64 / window).clamp(0.1, 1.0))
+    }
+
     /// A canary does not inherit the dialed service's capacity, and has its namespace's.
     pub fn canary_capacity(&self) -> Option<f64> {
         self.levels[2]["capacity"]["requestsPerSecond"].as_f64()

@@ -1,4 +1,4 @@
-# Home: warm-up lowers the capacity of new pods, so a rollout spills calls. The oracle counts their full capacity.
+# Warm-up lowers the capacity of new pods, so a rollout spills calls. They must return.
 seed: 321237
 clusters:
   - {"region":0,"replicas":1,"voter":true,"network":0}
@@ -12,3 +12,4 @@ steps:
   - {"wait":0,"event":"Settle"}
   - {"wait":2,"event":{"Rollout":{"service":"feed.shop","cluster":1}}}
   - {"wait":5,"event":"Heal"}
+  - {"wait":0,"event":"Settle"}
