@@ -61,7 +61,7 @@ pub(super) struct Instance {
     pub(super) evidence: watch::Sender<Evidence>,
     /// On the leader: shared by writes, and held alone by one that has a precondition.
     pub(super) writing: RwLock<()>,
-    /// When a leader last sent it something.
+    /// When a leader last sent it something. Heartbeats count only once it has joined.
     pub(super) heard: Mutex<Option<Instant>>,
     /// What the store held at the start, and the clusters that voted then.
     at_start: (Watermark, BTreeSet<String>),

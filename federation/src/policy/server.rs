@@ -58,11 +58,13 @@ async fn reply(instance: &Instance, from: &ClusterName, mut frame: Frame<Request
     if let Some(data) = frame.message.attachment().filter(|data| data.is_empty()) {
         *data = attachment;
     }
+    let is_heartbeat = matches!(&frame.message, Request::Append { request, .. } if request.entries.is_empty());
     let reply = handle(instance, from, frame.message).await;
     // A deposed leader may still send, and is told of a higher vote.
-    if matches!(&reply, Reply::Append(Ok(it)) if !matches!(it, AppendEntriesResponse::HigherVote(_)))
-        || matches!(reply, Reply::Snapshot(Ok(_)))
-    {
+    let is_from_leader = matches!(&reply, Reply::Append(Ok(it)) if !matches!(it, AppendEntriesResponse::HigherVote(_)))
+        || matches!(reply, Reply::Snapshot(Ok(_)));
+    // A leader without a quorum sends heartbeats to a new member, but cannot admit it.
+    if is_from_leader && (!is_heartbeat || instance.applied.borrow().has_member(instance.seat)) {
         *instance.heard.lock() = Some(Instant::now());
     }
     match reply {

@@ -35,6 +35,10 @@ pub(super) struct Applied {
 }
 
 impl Applied {
+    pub(super) fn has_member(&self, seat: u64) -> bool {
+        self.membership.membership().get_node(&seat).is_some()
+    }
+
     /// Applies the next entry.
     pub(super) fn apply(&mut self, entry: Entry<PolicyRaft>) -> Outcome {
         self.last = Some(entry.log_id);

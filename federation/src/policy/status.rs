@@ -225,7 +225,7 @@ impl Published {
         // openraft keeps naming a leader that has died or lost its quorum.
         let leader = metrics.current_leader.filter(|seat| !quorum.lost && !quorum.unable_to_lead.contains(seat));
         // Until then, a new member goes through earlier states of the policy, which may lack a restriction.
-        let has_joined = applied.membership.membership().get_node(&instance.seat).is_some();
+        let has_joined = applied.has_member(instance.seat);
         let role = match metrics.state {
             _ if !has_joined => None,
             ServerState::Leader if leader.is_some() => Some(Role::Leader),

@@ -35,6 +35,21 @@ async fn a_member_on_a_new_disk_gets_policy_without_a_quorum() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_member_on_a_new_disk_gets_policy_although_a_leader_without_a_quorum_sends_heartbeats() {
+    let (mut group, nodes, leader) = three().await;
+    write_at_last(&nodes[leader], command("ours", 10)).await;
+    let [down, wiped] = [1, 2].map(|offset| NAMES[(leader + offset) % 3]);
+    group.crash(down).await;
+    group.crash(wiped).await;
+    group.stores.remove(wiped);
+    let rebuilt = group.start(wiped).await;
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    assert!(rebuilt.instance().metrics().last_log_index.is_some(), "the leader reaches it");
+    fetch(&rebuilt, &nodes[leader]).await;
+    assert_eq!(drains(&rebuilt), ["ours"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_learner_that_hears_no_leader_fetches_and_never_goes_back() {
     let (group, nodes, leader) = three().await;
     let stale = (leader + 1) % 3;
