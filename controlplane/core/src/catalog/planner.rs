@@ -236,7 +236,11 @@ impl Planner {
         let Controls { defaults, old_cluster, overrides } = &self.controls;
         let modes = policy.resolve_modes(*defaults, *old_cluster, sharded);
         policy.modes = services().fold(modes, |modes, service| overrides.modes(service, modes));
-        let feedback = self.findings.feedback(&self.inputs, key, policy.modes);
+        let mut feedback = self.findings.feedback(&self.inputs, key, policy.modes);
+        // A canary follows the stable backend's paths. Its own calls reach no estimator, so they could never lift a limit.
+        if key.via.as_ref().is_some_and(|via| !via.served) {
+            feedback.limits.clear();
+        }
         let mut local_demand = self.findings.local_demand(&self.inputs, &key.service);
         let (mut counted, stranded) = (BySource::new(), self.findings.stranded(&self.inputs, key));
         leave_out(&stranded, [&mut assembled.view.demand, &mut local_demand], &mut counted);

@@ -139,8 +139,6 @@ fn is_usable(entry: &PlannedLocality, stable: &Plan) -> bool {
     };
     match entry.because {
         _ if entry.unhealthy || entry.ready == 0 || is_avoided(&entry.locality, stable) => false,
-        // Its pods are ready but unreachable. In the client's own cluster, that must stay visible.
-        Reason::NothingReady => entry.locality.cluster == stable.client.cluster,
         Reason::Drained { .. } if entry.share > 0.0 => true,
         Reason::Drained { .. } | Reason::DrainedButLast { .. } => in_use(stable).any(is_leaving),
         _ => true,

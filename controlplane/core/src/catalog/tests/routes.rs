@@ -7,9 +7,10 @@ use portolan_topology::service::EndpointCounts;
 use portolan_topology::view::{LocalityFacts, ServiceView};
 
 use super::seconds;
-use super::world::{World, present, query, service, shown};
+use super::world::{World, cluster, place, present, query, service, shown};
 use crate::catalog::call::{BackendRef, Call, Via, follow, resolve};
 use crate::catalog::core::Key;
+use crate::catalog::findings::{Findings, PortFindings};
 use crate::catalog::served::NameScope;
 
 type Zones<'a> = &'a [(&'a str, &'a [&'a str])];
@@ -111,6 +112,23 @@ fn a_canary_leaves_the_zone_that_the_stable_backend_avoids() {
             let owner = if borrowed.contains(&largest.locality) { &stable } else { &own };
             assert_eq!(owner.endpoints[&largest.locality][0].address.to_string(), expected, "{limit:?}");
         }
+    }
+}
+
+#[test]
+fn a_canary_ignores_the_limits_of_its_own_name() {
+    let zones = |pods: [&'static [&'static str]; 2]| [("e1", pods[0]), ("e2", pods[1])];
+    for limit in [Limit::Unreachable, Limit::Degraded { share: 0.75 }] {
+        let mut world =
+            world(&zones([&["10.0.0.1:80"], &["10.0.0.2:80"]]), &zones([&["10.0.1.1:80"], &["10.0.1.2:80"]]));
+        let limits = vec![(place("e1/east-a"), vec![(place("e1/east-a"), limit)])];
+        let port =
+            PortFindings { port: 80, scope: NameScope::Federation, follows_estimates: true, limits, estimates: vec![] };
+        let findings = Findings { ports: vec![port], ..Findings::default() };
+        world.core.set_findings(vec![(cluster("east-a"), service("next.shop"), findings)], world.now);
+        let home = "0 e1/east-a 100% 10.0.1.1:80";
+        assert_eq!(canary(&mut world)[0], home, "{limit:?}");
+        assert_ne!(world.shown(query("next.shop", "e1/east-a"))[0], home, "{limit:?}");
     }
 }
 
