@@ -68,6 +68,10 @@ struct Tally {
     /// Who calls a backend there that the drain does not name, through gateways that do not know its route. They neither
     /// move nor count those calls.
     unnamed: Callers,
+    /// The other clusters that have a zone in the scope.
+    direct: BTreeSet<ClusterName>,
+    /// Who has calls there at endpoints without a zone, such as a stream that began while the topology lacked it.
+    unplaced: Callers,
     /// Who has stopped subscribing to a name that cannot leave the scope. A client's last calls are in no report.
     left: Callers,
 }
@@ -145,27 +149,30 @@ impl DrainMeter {
         }
         let silent = if subjects.is_empty() { Vec::new() } else { self.subscribers.except(reporters) };
         let (mut tallies, mut overdue) = (self.tallies.lock(), self.overdue.lock());
-        let is_drained = |it: &Overdue| subjects.values().any(|subject| it.called(subject));
+        tallies.retain(|key, _| subjects.contains_key(key));
+        for (key, subject) in subjects {
+            let zones = topology
+                .clusters()
+                .flat_map(|it| it.zones.iter().filter_map(|zone| topology.locality(&it.name, Some(zone))));
+            let spanning = zones.filter(|zone| subject.scope.contains(zone)).map(|zone| zone.cluster);
+            let tally = tallies.entry(key).or_insert_with(|| Tally::new(subject.clone()));
+            (tally.gateways, tally.direct) =
+                spanning.partition(|name| behind_gateways(topology, cluster).any(|it| it.name == *name));
+            (tally.subject.is_full, tally.networks) = (subject.is_full, networks.clone());
+        }
+        let is_drained = |it: &Overdue| tallies.values().any(|tally| it.called(tally));
         let mut kept = 0..MAX_NAMES;
         overdue.retain(|_, it| {
             // `reporters` may be older than the end of the stream.
             it.ended.is_none_or(|at| at.elapsed() < MAX_AGE)
                 || (!reporters.contains(&it.client.0) && is_drained(it) && kept.next().is_some())
         });
-        tallies.retain(|key, _| subjects.contains_key(key));
-        for (key, subject) in subjects {
-            let zones = behind_gateways(topology, cluster)
-                .flat_map(|it| it.zones.iter().filter_map(|zone| topology.locality(&it.name, Some(zone))));
-            let remote = zones.filter(|zone| subject.scope.contains(zone)).map(|zone| zone.cluster).collect();
-            let tally = tallies.entry(key).or_insert_with(|| Tally::new(subject.clone()));
-            (tally.subject.is_full, tally.gateways, tally.networks) = (subject.is_full, remote, networks.clone());
-        }
         for (key, name, client) in left {
             tallies.entry(key).and_modify(|tally| tally.left.note(short(&name), &short(&client).into()));
         }
         let measure = |tally: &mut Tally| {
             let mut found = tally.measure(cluster, &silent);
-            for Overdue { node, .. } in overdue.values().filter(|it| it.called(&tally.subject)) {
+            for Overdue { node, .. } in overdue.values().filter(|it| it.called(tally)) {
                 found.unmeasured.add(format!("{node} in {cluster} stopped reporting while it had calls there"));
             }
             found
@@ -190,15 +197,21 @@ impl DrainMeter {
 }
 
 impl Overdue {
-    fn called(&self, subject: &Subject) -> bool {
-        self.destinations.iter().any(|destination| subject.scope.contains(destination))
+    fn called(&self, tally: &Tally) -> bool {
+        self.destinations.iter().any(|to| tally.subject.scope.contains(to) || tally.may_contain(to))
     }
 }
 
 impl Tally {
     fn new(subject: Subject) -> Self {
         let (sequence, calls, earlier, calling, open, gateways, networks, unnamed, left) = Default::default();
-        Self { subject, sequence, calls, earlier, calling, open, gateways, networks, unnamed, left }
+        let (direct, unplaced) = Default::default();
+        Self { subject, sequence, calls, earlier, calling, open, gateways, networks, unnamed, direct, unplaced, left }
+    }
+
+    /// Whether endpoints without a zone may be in the scope, and no call may remain there.
+    fn may_contain(&self, destination: &Locality) -> bool {
+        self.subject.is_full && destination.zone.is_none() && self.direct.contains(&destination.cluster)
     }
 
     /// Notes the backends of `target` whose calls the gateways of `cluster` may send to the scope.
@@ -242,6 +255,11 @@ impl Tally {
                 "{client} in {cluster} calls the backend {backend} through a gateway, which does not apply this \
                  drain to it: add the backend to the drain's services"
             ));
+        }
+        for (name, client) in self.unplaced.recent() {
+            found
+                .unmeasured
+                .add(format!("{client} in {cluster} has calls to {name} at endpoints without a known zone"));
         }
         for (name, client) in self.left.recent() {
             found
@@ -298,6 +316,9 @@ impl MeteredStream {
                 tally.calls[0] += issued as f64;
                 if !tally.subject.scope.contains(&destination) {
                     target.iter().for_each(|it| tally.note_unnamed(it, &destination.cluster, &self.node));
+                    if tally.may_contain(&destination) {
+                        tally.unplaced.note(short(name), &self.node);
+                    }
                     continue;
                 }
                 tally.calls[1] += issued as f64;

@@ -136,7 +136,8 @@ impl LoadReports {
             metered.report(request.cluster_stats.iter().flat_map(|stats| {
                 stats.upstream_locality_stats.iter().filter_map(move |it| {
                     let served = it.locality.as_ref()?;
-                    let destination = locality(served, topology).or_else(|| unlisted_locality(served))?;
+                    let listed = locality(served, topology).filter(|it| it.zone.is_some() || served.zone.is_empty());
+                    let destination = listed.or_else(|| unlisted_locality(served))?;
                     // Capped, so that an impossible figure cannot make later calls vanish in rounding.
                     let issued = it.total_issued_requests.min(MAX_RATE as u64);
                     Some((stats.cluster_name.as_str(), destination, issued, it.total_requests_in_progress))
@@ -331,7 +332,7 @@ fn locality(proto: &ProtoLocality, topology: &Topology) -> Option<Locality> {
     topology.locality(&proto.sub_zone.parse().ok()?, zone.as_ref())
 }
 
-/// The same for a cluster that the topology no longer lists. Streams to it stay open. Our suffixes of a region begin with `~`.
+/// The same for a cluster or zone that the topology no longer lists. Streams to it stay open. Our suffixes of a region begin with `~`.
 fn unlisted_locality(proto: &ProtoLocality) -> Option<Locality> {
     let region = proto.region.split('~').next()?.parse().ok()?;
     Some(Locality { region, zone: proto.zone.parse().ok(), cluster: proto.sub_zone.parse().ok()? })
