@@ -192,8 +192,10 @@ impl Series {
             return;
         }
         let (step, noise) = (STEP * self.average, NOISE * self.average.max(1.0).sqrt());
-        // A step down is counted over all of the time that it must last.
-        let is_low = rate < self.average - step.max(noise / FALL_AFTER.as_secs_f64().sqrt());
+        // A step down is counted over all of the time that it must last. The average skips that time, so noise must not
+        // keep ending it: only the highest rates would be averaged.
+        let fall = step.max(noise / FALL_AFTER.as_secs_f64().sqrt());
+        let is_low = rate < self.average - if self.low_since.is_some() { fall / 2.0 } else { fall };
         self.low_since = is_low.then(|| self.low_since.unwrap_or(now));
         if self.low_since.is_some_and(|since| now < since + FALL_AFTER) {
             return;
@@ -212,7 +214,9 @@ impl Series {
 
     fn publish(&mut self, now: Duration) -> bool {
         // The reports at a step may cover only a part of it, so the next ones correct it.
-        let settling = now <= self.stepped + SETTLE;
+        let settled = self.stepped + SETTLE;
+        // Those are single counts too, so the first full average corrects them once more.
+        let settling = now <= settled || (self.published_at <= settled && now >= settled + SMOOTHING);
         let fraction = if settling || now >= self.published_at + DRIFT_AFTER { DRIFT } else { CHANGE };
         // The noise is taken to be that of a Poisson count, unless the rates are clearly steadier.
         let reports = 1.0 + now.saturating_sub(self.stepped).min(2 * (SMOOTHING + SETTLE)).as_secs_f64();
@@ -279,6 +283,12 @@ mod tests {
     }
 
     #[test]
+    fn a_high_count_at_a_step_is_corrected_by_the_average() {
+        let demand = follow(0.0, [vec![67.0; 3], [55.0, 65.0].repeat(6)].concat());
+        assert!((58.0..=62.0).contains(&demand[14]), "{demand:?}");
+    }
+
+    #[test]
     fn noise_and_slow_rates_rarely_change_it() {
         let mut rng = StdRng::seed_from_u64(1);
         let noisy: Vec<f64> = (0..630).map(|_| rng.random_range(800.0..1200.0)).collect();
@@ -301,6 +311,12 @@ mod tests {
     fn a_step_down_that_one_report_cannot_show_is_followed_once_it_has_lasted() {
         let demand = follow(0.0, [vec![100.0; 30], vec![65.0; 4]].concat());
         assert_eq!(demand[30..], [100.0, 100.0, 100.0, 65.0]);
+    }
+
+    #[test]
+    fn a_noisy_step_down_is_followed() {
+        let demand = follow(0.0, [vec![50.0; 30], [27.0, 28.0, 35.0].repeat(6)].concat());
+        assert!(demand[34..].iter().all(|rate| (27.0..=35.0).contains(rate)), "{demand:?}");
     }
 
     #[test]
