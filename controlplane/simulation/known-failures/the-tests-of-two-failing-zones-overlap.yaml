@@ -1,4 +1,4 @@
-# CallsSucceed: every call to two zones times out. Both are tested at once, with 3% of the calls each, for over 2 s.
+# CallsSucceed: a restore keeps calls in their cluster for half a second, where two zones fail. So both are tested at once, with 3% each, for over 2 s.
 seed: 362027
 clusters:
   - {"region":0,"replicas":1,"voter":true,"network":0,"one_zone":true}

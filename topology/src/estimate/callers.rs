@@ -30,6 +30,12 @@ struct Caller {
     run: Counts,
 }
 
+impl Caller {
+    fn per_second(&self) -> Counts {
+        self.last.scaled(1.0 / self.interval.as_secs_f64().max(1.0))
+    }
+}
+
 impl Callers {
     /// Takes a report, and returns its calls. While the path is `troubled`, the caller's minimum can only fall.
     pub(super) fn observe(&mut self, sample: &Sample, troubled: bool, in_run: bool, now: Duration) -> Counts {
@@ -100,6 +106,11 @@ impl Callers {
 
     /// Calls per second, by the last report of each caller. Unlike the reports of one second, they have the usual mix of callers.
     pub(super) fn latest(&self, now: Duration) -> Counts {
-        self.active(now).map(|caller| caller.last.scaled(1.0 / caller.interval.as_secs_f64().max(1.0))).sum()
+        self.active(now).map(Caller::per_second).sum()
+    }
+
+    /// The same for those that have reported on an `other` path too.
+    pub(super) fn latest_among(&self, other: &Self) -> Counts {
+        self.0.iter().filter(|(id, _)| other.0.contains_key(*id)).map(|(_, caller)| caller.per_second()).sum()
     }
 }

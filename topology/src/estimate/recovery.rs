@@ -191,9 +191,10 @@ impl Recovery<'_> {
         self.scope.drops() || self.others.values().any(|it| it.share > SAMPLE && !is_only_tested(it) && fails(it))
     }
 
-    /// Whether the test of another failing path has just begun.
+    /// Whether the test of another failing path has just begun, or has had no success. A quiet one does not delay others for long.
     fn is_another_tested(&self) -> bool {
-        let mut new = self.others.values().filter(|it| self.scope.now < it.settled + PERSISTENCE);
+        let lead = |it: &Path| if it.run.succeeded() > 0.0 { PERSISTENCE } else { 2 * LASTING };
+        let mut new = self.others.values().filter(|it| self.scope.now < it.settled + lead(it));
         new.any(|it| it.avoided.as_ref().is_some_and(|it| it.is_failing() && it.step.is_some()))
     }
 

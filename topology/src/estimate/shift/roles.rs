@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use super::sides::{by_caller, is_paying, lag, lead, newest_spans};
 use super::{Field, REMAINDER, Sampled, Shift};
+use crate::estimate::STEP;
 use crate::estimate::counts::{Comparison, Counts, Signal};
 use crate::estimate::parameters::*;
 use crate::estimate::path::PathMap;
+use crate::estimate::recovery::Avoided;
 use crate::names::Locality;
 use crate::plan::Reason;
 
@@ -78,6 +80,29 @@ impl Shift {
     pub(in crate::estimate) fn is_spared(&self, to: &Locality, paths: &PathMap) -> bool {
         let strength = self.symptom.shows_up_to(WORST_GAP, paths[to].history.since(self.trial_began));
         self.signal() == Signal::Errors && self.origins.len() > 1 && strength < 0.0
+    }
+
+    /// Avoids the new receivers that fail every call of callers which mostly succeed on the origins. Their first report is
+    /// enough, and fast failures would pass for low latency.
+    pub(super) fn avoid_failing(&mut self, field: &mut Field<'_>) {
+        let (scope, now) = (field.scope, field.scope.now);
+        let fails = |to: Locality| {
+            let (path, origins) = (&field.paths[&to], self.origins(field.paths));
+            let here: Counts = origins.iter().map(|it| it.callers.latest_among(&path.callers)).sum();
+            let calls = path.latest(now).at_best();
+            let comparison = calls.against(here, Signal::Errors);
+            let is_new = self.share_before(&to) == 0.0 && !self.symptom.calls.mostly_fail() && here.errors() < 0.5;
+            // Calls that are only slow count as failed too, until the first one ends.
+            let fails_fast = calls.fails_altogether() && calls.duration() < STEP.as_secs_f64();
+            (is_new && fails_fast && comparison.is_worse(VERDICT)).then_some((to, calls, comparison))
+        };
+        for (to, calls, comparison) in Vec::from_iter(self.receivers(field).into_iter().filter_map(fails)) {
+            let mut avoided = Avoided::new(comparison.evidence(), now, 0.0, scope.generation(&to));
+            avoided.bad = calls;
+            field.paths.get_or_insert_with(&to, Box::default).avoid(avoided, scope.hold_down(), now);
+            self.add(&to, field);
+            self.begin_trial(field);
+        }
     }
 
     /// Caps a receiver that is as bad as the origins.

@@ -27,6 +27,7 @@ impl Shift {
         if self.is_tied() == self.candidates(field).next().is_some() {
             self.begin_trial(field);
         }
+        self.avoid_failing(field);
         if self.sample_avoided(field) {
             self.resample(field);
         }

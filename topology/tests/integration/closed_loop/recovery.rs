@@ -122,3 +122,32 @@ fn a_zone_that_is_held_for_overload_is_left_if_all_its_calls_hang() {
         Ok(())
     });
 }
+
+#[test]
+fn a_trial_leaves_an_unused_zone_that_fails_every_call_after_one_report() {
+    for fault in [Fault { delay: 0.3, ..Fault::default() }, failing(0.1)] {
+        each_seed(|seed| {
+            let mut run = Run::new(World::new(&[&[3, 3, 3]], &[], seed).with_callers(0, 1, 200.0));
+            run.run(60.0).world.zones[0].fault = fault;
+            run.world.zones[1].fault = failing(1.0);
+            let steps = run.run(60.0).during(60.0..120.0).iter().filter(|it| it.shares[1] > 0.025).count();
+            expect!(run, steps as f64 * DT, <= 1.5);
+            expect!(run, run.log.last().unwrap().shares[2], >= 0.8);
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn two_zones_that_still_fail_are_not_tested_at_once() {
+    each_seed(|seed| {
+        let mut run = Run::new(World::standard(30.0, seed)).for_outages();
+        run.run(60.0).world.zones[..2].iter_mut().for_each(|zone| zone.fault.hung = 1.0);
+        let later = run.run(900.0).during(85.0..960.0);
+        let tested =
+            |zones| later.iter().filter(|it| it.shares[..2].iter().filter(|it| **it > 0.0).count() == zones).count();
+        expect!(run, tested(1), > 0);
+        expect!(run, tested(2), == 0);
+        Ok(())
+    });
+}
