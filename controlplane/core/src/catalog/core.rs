@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use portolan_topology::changes::Selection;
 use portolan_topology::flat_map::FlatMap;
-use portolan_topology::names::ServiceId;
+use portolan_topology::names::{ClusterName, ServiceId};
 use portolan_topology::plan::{Paced, Plan};
 use portolan_topology::policy::model::Effective;
 use portolan_topology::pool::Pool;
@@ -57,6 +57,8 @@ pub(super) struct Core {
     confined: bool,
     /// The policy revision at the start.
     stored_revision: u64,
+    /// The clusters in other Raft groups. Their revisions never arrive here.
+    foreign: BTreeSet<ClusterName>,
     /// The wall-clock period for which the plans have the right Drains; see [`schedule::period`].
     period: Range<Duration>,
     /// When queries without subscribers are next removed.
@@ -98,6 +100,7 @@ impl Core {
             awaits_policy: lacks_policy(&inputs, revision(&inputs), false),
             confined: has_no_policy(&inputs),
             stored_revision: revision(&inputs),
+            foreign: BTreeSet::new(),
             planner: Planner::new(inputs, now),
             started: now,
             settled: false,
@@ -132,10 +135,16 @@ impl Core {
     }
 
     /// When answers stop waiting for policy. A replica with stored policy waits only as long as a new client can, because a
-    /// cluster that is down or in another Raft group may report a revision that never arrives. So does one whose own group has no writes.
+    /// cluster that is down or in another Raft group may report a revision that never arrives. So does one whose own group has no writes,
+    /// or none that it lacks.
     fn policy_deadline(&self) -> Duration {
-        let is_empty = self.inputs().policy.as_ref().is_some_and(|it| it.revision == 0);
-        self.started + if self.stored_revision == 0 && !is_empty { SETTLE } else { FIRST_ANSWER }
+        let mut group = self.inputs().others().filter(|it| !self.foreign.contains(&it.name)).filter_map(|it| it.policy);
+        let is_coming = self
+            .inputs()
+            .policy
+            .as_ref()
+            .is_none_or(|own| own.revision > 0 && group.any(|it| it.revision > own.revision));
+        self.started + if self.stored_revision == 0 && is_coming { SETTLE } else { FIRST_ANSWER }
     }
 
     /// The planner's inputs.

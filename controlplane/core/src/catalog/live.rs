@@ -228,6 +228,11 @@ impl LiveCatalog {
         self.asked.notify_one();
     }
 
+    /// Sets the clusters that are in other Raft groups.
+    pub(crate) fn set_foreign(&self, clusters: BTreeSet<ClusterName>) {
+        self.step(|core, now| core.set_foreign(clusters, now));
+    }
+
     /// Sets the restrictions of another Raft group, if one has any.
     pub(crate) fn set_other_group(&self, restrictions: Option<Residencies>) {
         self.step(|core, now| core.set_other_group(restrictions, now));

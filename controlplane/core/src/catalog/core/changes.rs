@@ -1,5 +1,6 @@
 //! Applies changes of the inputs, and queues the services that they affect. Pure.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -71,6 +72,11 @@ impl Core {
         if self.confined {
             self.queue_all(|_| true, now);
         }
+        self.follow_policy(now);
+    }
+
+    pub(in crate::catalog) fn set_foreign(&mut self, clusters: BTreeSet<ClusterName>, now: Duration) {
+        self.foreign = clusters;
         self.follow_policy(now);
     }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use portolan_federation::model::{PolicyStanding, Role};
 
-use super::world::{World, query, shown};
+use super::world::{World, cluster, query, shown};
 use crate::catalog::core::{Core, PlanKey};
 use crate::catalog::model::intended;
 use crate::catalog::resolve::{FIRST_ANSWER, SETTLE};
@@ -103,6 +103,21 @@ fn a_new_replica_waits_for_policy_that_others_have_but_not_forever() {
             assert_eq!(shown(&answer.borrow())[0], WEST);
         }
     }
+}
+
+#[test]
+fn a_new_replica_does_not_wait_long_for_the_revision_of_another_group() {
+    let mut world = world("10.0.0.1:80!");
+    world.inputs.policy = None;
+    world.update_remote("west-a", |west| west.policy = Some(PolicyStanding { revision: 9, role: Role::Learner }));
+    world.restart();
+    let answer = world.watch(query("a.shop", "e1/east-a"));
+    world.policy("stayWithin: Region");
+    world.wait(FIRST_ANSWER);
+    assert_eq!(shown(&answer.borrow()), ["?"]);
+    world.core.set_foreign([cluster("west-a")].into(), world.now);
+    world.apply();
+    assert_eq!(shown(&answer.borrow()), ["0 e1/east-a 0% 10.0.0.1:80!"]);
 }
 
 #[test]

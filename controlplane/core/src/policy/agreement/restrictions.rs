@@ -1,5 +1,6 @@
 //! Finds lost restrictions. Voters that all lose their disks form an empty Raft group, while learners keep the old one.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use portolan_federation::Federation;
@@ -64,17 +65,31 @@ fn read_residencies(entries: &Entries) -> Residencies {
     Residencies(targets.collect())
 }
 
-fn revision(entries: &Entries) -> Option<u64> {
-    Some(serde_json::from_slice::<Fingerprint>(entries.get(TOPIC)?).ok()?.revision)
+fn fingerprint(entries: &Entries) -> Option<Fingerprint> {
+    serde_json::from_slice(entries.get(TOPIC)?).ok()
 }
 
-/// Tells `catalog` of the newest restrictions of another group.
+/// The clusters in other groups than this replica's. Without one, it may be about to join any.
+fn foreign(federation: &Federation) -> BTreeSet<ClusterName> {
+    let Some(group) = federation.policy().group_policy().borrow().group.clone() else { return BTreeSet::new() };
+    let records = federation.exchange().records().borrow().clone();
+    let others = records.topic(TOPIC).filter(|(_, entries)| fingerprint(entries).is_some_and(|it| it.group != group));
+    others.map(|(name, _)| name.clone()).collect()
+}
+
+/// Tells `catalog` of the clusters in other groups, and of their newest restrictions.
 pub(super) async fn follow(federation: Arc<Federation>, catalog: Arc<LiveCatalog>) {
     let (mut policy, mut records) = (federation.policy().group_policy(), federation.exchange().records());
-    let mut last = None;
+    let (mut last, mut known) = (None, BTreeSet::new());
     loop {
+        let clusters = foreign(&federation);
+        if known != clusters {
+            catalog.set_foreign(clusters.clone());
+            known = clusters;
+        }
         let others = Restrictions::of_other_groups(&federation).into_iter();
-        let newest = others.map(|(.., entries)| entries).max_by_key(|entries| revision(entries));
+        let newest =
+            others.map(|(.., entries)| entries).max_by_key(|entries| fingerprint(entries).map(|it| it.revision));
         if last != newest {
             catalog.set_other_group(newest.as_deref().map(read_residencies));
             last = newest;
