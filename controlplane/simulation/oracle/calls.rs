@@ -426,18 +426,20 @@ impl Caller<'_> {
             .world
             .listed(&call.service)
             .any(|(address, pod)| pod.locality == own && pod.state == PodState::Starting && counts_as_failed(address));
+        let has_primary = route.is_some_and(|it| it.primary);
+        let capacity = if has_primary { self.rules.backend_capacity() } else { self.rules.capacity() };
         let belongs = call.name != Name::Pod
             && has_pods(&call.service)
             && self.has_port(own.cluster)
             && route.is_none_or(|it| it.canary_percent == 0 || has_pods(&canary_of(&call.service)))
             && self.is_allowed(own)
             && !self.rules.is_drained(own.cluster, own)
-            && self.fits(own, self.warm(&call.service, self.rules.capacity()))
+            && self.fits(own, self.warm(&call.service, capacity))
             && prefers_zone;
         let home: f64 = self.flows().iter().filter(|flow| flow.group.locality == own).map(|flow| flow.share).sum();
         let canary = route.map_or(0.0, |it| f64::from(it.canary_percent) / 100.0);
         let backend = canary_of(&call.service);
-        let canary_fits = self.takes(&backend, canary, own, self.warm(&backend, self.rules.canary_capacity()));
+        let canary_fits = self.takes(&backend, canary, own, self.warm(&backend, self.rules.backend_capacity()));
         let is_home = home > if canary_fits { 1.0 } else { 1.0 - canary } - TOLERANCE;
         report.excuse(Excuse::StartingPods, looks_failed && belongs && !is_home);
         (belongs && !looks_failed).then_some(is_home)

@@ -55,8 +55,8 @@ impl<'a> Rules<'a> {
         seconds.map_or(1.0, |window| (age as f64 / window).clamp(0.1, 1.0))
     }
 
-    /// A canary does not inherit the dialed service's capacity, and has its namespace's.
-    pub fn canary_capacity(&self) -> Option<f64> {
+    /// A route's backend does not inherit the dialed service's capacity, and has its namespace's.
+    pub fn backend_capacity(&self) -> Option<f64> {
         self.levels[2]["capacity"]["requestsPerSecond"].as_f64()
     }
 
