@@ -43,6 +43,11 @@ pub(super) fn destinations(served: &ServedService) -> impl Iterator<Item = &Loca
     served.plan.priorities.first().into_iter().flatten().map(|it| &it.locality)
 }
 
+/// The localities that the clients of a plan may call, with its standbys.
+pub(super) fn usable(served: &ServedService) -> impl Iterator<Item = &Locality> {
+    served.plan.priorities.iter().flatten().filter(|it| !it.unhealthy && it.ready > 0).map(|it| &it.locality)
+}
+
 pub(super) fn ready(endpoints: &[Endpoint]) -> impl Iterator<Item = &Endpoint> {
     endpoints.iter().filter(|endpoint| endpoint.health == Health::Ready)
 }

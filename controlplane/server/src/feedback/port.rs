@@ -22,7 +22,8 @@ use portolan_xds::lrs::feed::Batch;
 use portolan_xds::resources::name::ResourceName;
 use serde::{Deserialize, Serialize};
 
-use super::activity::{Activity, Plans, destinations, endpoints, in_use, listed, ready};
+use super::activity::{Activity, Plans, destinations, endpoints, in_use, listed, ready, usable};
+use super::refusal::{REPORT_DELAY, RETRY};
 
 /// A port without samples for this long, and without unhealthy paths, is idle.
 const IDLE_AFTER: Duration = Duration::from_secs(30);
@@ -86,6 +87,8 @@ struct Newest {
     refused: bool,
     /// Whether its processes have ever responded to one.
     has_responded: bool,
+    /// Whether a call has succeeded there since the probes began to fail.
+    is_contradicted: bool,
 }
 
 /// One service port.
@@ -97,8 +100,8 @@ pub(super) struct Port {
     pub(super) evaluated_here: bool,
     modes: Modes,
     served: Plans,
-    /// The plans whose calls go elsewhere than those of their source's plan in `served`, which is [`Source::mixed`] then.
-    mixed: Box<[(Call, Arc<ServedService>)]>,
+    /// The plans that differ from their source's in `served`. If their calls go elsewhere, it is [`Source::mixed`].
+    others: Box<[(Call, Arc<ServedService>)]>,
     probes: FlatMap<Locality, Newest>,
     /// Set once every destination has been probed, until they change.
     all_probed: bool,
@@ -117,7 +120,7 @@ impl Port {
             evaluated_here: false,
             modes: Modes::default(),
             served: Plans::default(),
-            mixed: Box::default(),
+            others: Box::default(),
             probes: FlatMap::default(),
             all_probed: false,
             activity: None,
@@ -168,8 +171,11 @@ impl Port {
             self.served.insert(query.client.clone(), served.clone());
             self.modes = *modes;
         }
-        let differs = |it: &&Subscription| !destinations(&it.served).eq(destinations(&self.served[&it.query.client]));
-        self.mixed = subscriptions.into_iter().filter(differs).map(|it| (it.call(), it.served.clone())).collect();
+        let differs = |it: &&Subscription| {
+            let (own, source) = (&it.served, &self.served[&it.query.client]);
+            !destinations(own).eq(destinations(source)) || !usable(own).eq(usable(source))
+        };
+        self.others = subscriptions.into_iter().filter(differs).map(|it| (it.call(), it.served.clone())).collect();
         // Most new plans only move shares.
         if !(before.keys().eq(self.served.keys()) && before.values().map(lists).eq(self.served.values().map(lists))) {
             // A destination that becomes ready again is probed anew. If it refuses connections, no report will show that.
@@ -218,6 +224,9 @@ impl Port {
                         self.all_probed = false;
                     }
                     activity.refusal.call_succeeded(&destination, now);
+                    if let Some(newest) = self.probes.get_mut(&destination) {
+                        newest.is_contradicted |= !newest.probe.answered && now > newest.probe.started + REPORT_DELAY;
+                    }
                 }
                 activity.add_calls(&destination, samples.iter().map(|sample| sample.issued as f64).sum());
                 samples.into_iter().for_each(|sample| self.state.estimator.record(source, &destination, sample));
@@ -268,18 +277,32 @@ impl Port {
         !self.served.is_empty() && self.activity.as_ref().is_some_and(|activity| activity.refusal.is_total)
     }
 
-    /// The calls that cannot follow their source's plan, and for which every locality that they may use is unreachable.
+    /// The calls that have a plan of their own, and for which every locality that they may use is unreachable. The estimator
+    /// finds that only on paths that have had calls in their source's plan.
     pub(super) fn refused_calls(&self) -> impl Iterator<Item = &Call> {
         let is_unreachable = |from: &Locality, to: &Locality| {
             let mut paths = self.paths.iter().filter(|it| it.source == *from && it.destination == *to);
-            paths.any(|it| it.evidence == Evidence::NoConnection)
-                && self.probes.get(to).is_some_and(|it| !it.probe.answered)
+            let has_verdict = paths.any(|it| it.evidence == Evidence::NoConnection);
+            (has_verdict && self.probes.get(to).is_some_and(|it| !it.probe.answered))
+                || self.failed_probe(to).is_some_and(|it| !it.is_contradicted)
         };
-        self.mixed.iter().filter_map(move |(call, served)| {
-            let mut usable =
-                served.plan.priorities.iter().flatten().filter(|it| !it.unhealthy && it.ready > 0).peekable();
-            (usable.peek().is_some() && usable.all(|it| is_unreachable(&call.client, &it.locality))).then_some(call)
+        self.others.iter().filter_map(move |(call, served)| {
+            let mut usable = usable(served).peekable();
+            (usable.peek().is_some() && usable.all(|to| is_unreachable(&call.client, to))).then_some(call)
         })
+    }
+
+    /// The newest probe of `to`, if it suggests that clients cannot connect either.
+    fn failed_probe(&self, to: &Locality) -> Option<&Newest> {
+        let refusal = &self.activity.as_ref()?.refusal;
+        self.probes.get(to).filter(|it| refusal.has_failed(to, it.probe, it.refused))
+    }
+
+    /// The localities to probe again for the plans in `others` that have no answering one.
+    fn due_probes(&self, now: Duration) -> impl Iterator<Item = &Locality> {
+        let failed = self.others.iter().filter(|(_, it)| usable(it).all(|to| self.failed_probe(to).is_some()));
+        let is_due = move |to: &&Locality| self.failed_probe(to).is_some_and(|it| now >= it.probe.started + RETRY);
+        failed.flat_map(|(_, it)| usable(it)).filter(is_due)
     }
 
     pub(super) fn has_expired(&self, now: Duration) -> bool {
@@ -356,7 +379,8 @@ impl Port {
         let named = Vec::from_iter(recorder.iter().flat_map(|_| self.served.values()).map(|it| it.plan.to_plan()));
         let sources = self.served.iter().enumerate().map(|(index, (locality, served))| {
             let mut source = Source::new(named.get(index).unwrap_or(&served.plan));
-            source.mixed = self.mixed.iter().any(|(call, _)| call.client == *locality);
+            let mut others = self.others.iter().filter(|(call, _)| call.client == *locality);
+            source.mixed = others.any(|(_, it)| !destinations(it).eq(destinations(served)));
             source.silent = activity.silent_until.get(locality).is_some_and(|until| now < *until);
             source
         });
@@ -376,6 +400,7 @@ impl Port {
                 Some(findings) => findings.follows_estimates != (self.modes.capacity == Mode::Enforce),
                 None => activity.last_sample.is_some(),
             };
+        outcome.probe.extend(self.due_probes(now).cloned());
         if outcome.changed {
             self.conclude(key, now);
         } else if !self.paths.is_empty() {
@@ -444,7 +469,8 @@ impl Port {
         let probe = Probe::new(started, answered, answered_before);
         let has_responded =
             answer == Some(ProbeAnswer::Responded) || self.probes.get(locality).is_some_and(|it| it.has_responded);
-        let before = self.probes.insert(locality.clone(), Newest { probe, refused, has_responded });
+        let is_contradicted = !answered && self.probes.get(locality).is_some_and(|it| it.is_contradicted);
+        let before = self.probes.insert(locality.clone(), Newest { probe, refused, has_responded, is_contradicted });
         self.activity.iter_mut().for_each(|activity| activity.refusal.probed(locality, probe, refused));
         self.next_step = started;
         if answered && self.state.answering.insert(locality.cluster.clone()) {

@@ -9,9 +9,9 @@ use portolan_topology::estimate::Probe;
 use portolan_topology::names::{ClusterName, Locality};
 
 /// A success in a report may be this much older than the report.
-const REPORT_DELAY: Duration = Duration::from_secs(2);
+pub(super) const REPORT_DELAY: Duration = Duration::from_secs(2);
 /// How often each destination is probed while none answers.
-const RETRY: Duration = Duration::from_secs(10);
+pub(super) const RETRY: Duration = Duration::from_secs(10);
 /// For this long after an outage, a move or a reset, a pause in the calls starts probes. The estimator knows of no calls there yet.
 const WATCH: Duration = Duration::from_secs(60);
 
@@ -52,7 +52,7 @@ impl Refusal {
 
     /// Whether `probe` shows that clients cannot connect either. A firewall may keep out the control plane alone. So without an
     /// earlier answer, only `refused` connections count, and only until a call has succeeded in that cluster.
-    fn has_failed(&self, to: &Locality, probe: Probe, refused: bool) -> bool {
+    pub(super) fn has_failed(&self, to: &Locality, probe: Probe, refused: bool) -> bool {
         !probe.answered && (probe.answered_before || (refused && !self.has_reached(to)))
     }
 
