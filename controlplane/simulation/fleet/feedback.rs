@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::caller::Caller;
 use super::replicas::{REPLICAS, others, publisher};
 use super::script::{Fleet, clusters, host_of};
-use crate::history::Event;
+use crate::history::{Call, Event, Name};
 
 tests![
     failing_calls_move_the_plan_of_their_port_alone_and_status_reports_why,
@@ -18,6 +18,7 @@ tests![
     an_unreachable_path_stays_avoided_over_a_restart,
     a_client_that_starts_during_an_outage_is_moved_without_a_report,
     blocked_probes_and_a_restart_move_nothing,
+    probes_that_become_blocked_are_no_outage_of_a_name_without_gateways,
     a_cluster_that_blocks_probes_keeps_its_share_while_its_control_plane_is_down,
     cut_links_between_control_planes_move_nothing,
     calls_leave_sick_pods_for_clusters_whose_control_planes_are_stale,
@@ -189,6 +190,26 @@ fn blocked_probes_and_a_restart_move_nothing() {
     fleet.pass(seconds(35));
     [busy, idle].iter().for_each(|caller| stayed_since(1, caller));
     assert_eq!(paths(&mut fleet, "c0"), json!([]));
+}
+
+fn probes_that_become_blocked_are_no_outage_of_a_name_without_gateways() {
+    let mut clusters = clusters(1);
+    for network in [1, 2] {
+        (clusters[network].network, clusters[network].hand_written) = (network, true);
+    }
+    let mut fleet = Fleet::of(47, clusters);
+    fleet.pass(seconds(5));
+    let call = Call { service: "checkout.shop".to_owned(), name: Name::Short, ..Call::default() };
+    fleet.apply(&Event::Call { client: 1, call, rate: 200 });
+    fleet.pass(seconds(10));
+    fleet.partition("c0-0", &["pods-c0"]);
+    for _ in 0..90 {
+        fleet.pass(seconds(1));
+        let status = fleet.get("c0", "/api/v1/status");
+        let mut messages =
+            status["problems"].as_array().into_iter().flatten().map(|it| it["message"].as_str().unwrap());
+        assert_eq!(messages.find(|it| it.starts_with(PORT)), None);
+    }
 }
 
 fn a_cluster_that_blocks_probes_keeps_its_share_while_its_control_plane_is_down() {
