@@ -141,6 +141,11 @@ impl<'a> Capped<'a> {
     }
 }
 
+/// Whether some of `shares` are above the caps of `source`.
+pub(super) fn exceeds_caps(source: &Source, shares: &[f64]) -> bool {
+    Capped::new(source, &mut shares.to_vec()).displaced > 0.0
+}
+
 /// Applies the caps of `sources` to their shares. `load` is what all sources send to each destination with those
 /// shares. Returns whether any load moved.
 pub(super) fn enforce<'a>(

@@ -8,7 +8,7 @@ use super::Plan;
 use super::balance::{Levels, balance};
 use super::capacity::Capacities;
 use super::destinations::World;
-use super::limits::enforce;
+use super::limits::{enforce, exceeds_caps};
 use super::readiness::Allocation;
 use super::source::{Source, reach};
 use super::target::{NO_SHARE, Planner};
@@ -202,19 +202,23 @@ fn solve(
     sources: &[Source],
     freedom: Vec<Freedom<'_>>,
 ) -> (Vec<Allocation>, Levels) {
-    let pinned: Vec<_> = freedom.iter().map(|freedom| matches!(freedom, Freedom::Pinned(_))).collect();
+    let mut pinned: Vec<_> = freedom.iter().map(|freedom| matches!(freedom, Freedom::Pinned(_))).collect();
     let capped: Vec<_> = sources.iter().zip(&pinned).map(|(source, pinned)| !pinned && source.has_caps()).collect();
     let mut degraded = vec![false; world.destinations.len()];
     sources.iter().flat_map(Source::caps).for_each(|(destination, _)| degraded[destination] = true);
     let (mut allocations, mut levels) = by_capacity(world, capacities, sources, freedom);
-    for _ in 0..ROUNDS {
+    for round in 1..=ROUNDS {
+        // Until its caps bind, a source is placed as if it had none, provided that another round can enforce them.
+        for (at, own) in allocations.iter().enumerate().filter(|(at, _)| capped[*at]) {
+            pinned[at] = pinned[at] || round == ROUNDS || exceeds_caps(&sources[at], &own.shares);
+        }
         let load = load(world, sources.iter().zip(&allocations));
         let limited = allocations.iter_mut().enumerate().filter(|(at, _)| capped[*at]);
         if !enforce(world, capacities, limited.map(|(at, own)| (&sources[at], &mut own.shares[..])), load) {
             break;
         }
         let freedom = |(at, own): (usize, Allocation)| {
-            if pinned[at] || capped[at] { Freedom::Pinned(own) } else { Freedom::Yielding(own, &degraded) }
+            if pinned[at] { Freedom::Pinned(own) } else { Freedom::Yielding(own, &degraded) }
         };
         let freedom = allocations.into_iter().enumerate().map(freedom).collect();
         (allocations, levels) = by_capacity(world, capacities, sources, freedom);

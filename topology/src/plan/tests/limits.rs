@@ -171,6 +171,17 @@ fn the_limits_of_another_source_say_where_its_load_goes() {
 }
 
 #[test]
+fn a_capped_source_gets_its_part_of_the_room_that_another_source_leaves() {
+    let mut world = World::new();
+    world.configured(100.0).endpoints(ZONE, 0, 10).endpoints(NEXT, 0, 10).demand(ZONE, 300.0).demand(WEST, 850.0);
+    world.feedback.limits.insert(locality(WEST), BTreeMap::from([(locality(WEST), Degraded { share: 0.0 })]));
+    let share = find(&world.plan(), WEST).1.share;
+    assert!(share > 0.3, "{share}");
+    world.cap(WEST, 0.9).check(&[(WEST, share)]);
+    world.cap(WEST, 0.2).check(&[(WEST, 0.2)]);
+}
+
+#[test]
 fn every_change_of_a_limit_is_served_exactly_and_at_once() {
     for in_requests in [false, true] {
         let mut world = World::new();
