@@ -70,8 +70,8 @@ struct Series {
     variance: f64,
     /// When the rate last stepped.
     stepped: Duration,
-    /// Since when the rate has been a step below the average.
-    low_since: Option<Duration>,
+    /// Since when the rate has been a step below the average, and the calls that are missing beyond that step.
+    low: Option<(Duration, f64)>,
     /// Lower rates are ignored until this time.
     held_until: Duration,
     published: f64,
@@ -175,7 +175,7 @@ impl Series {
             average: rate,
             variance,
             stepped: now,
-            low_since: None,
+            low: None,
             held_until: now,
             published: rate,
             published_at: now,
@@ -195,13 +195,15 @@ impl Series {
         // A step down is counted over all of the time that it must last. The average skips that time, so noise must not
         // keep ending it: only the highest rates would be averaged.
         let fall = step.max(noise / FALL_AFTER.as_secs_f64().sqrt());
-        let is_low = rate < self.average - if self.low_since.is_some() { fall / 2.0 } else { fall };
-        self.low_since = is_low.then(|| self.low_since.unwrap_or(now));
-        if self.low_since.is_some_and(|since| now < since + FALL_AFTER) {
+        let (since, before) = self.low.unwrap_or((now, 0.0));
+        let missing = before + (self.average - fall - rate) * elapsed.as_secs_f64();
+        let is_low = missing > 0.0 && rate < self.average - fall / 2.0;
+        self.low = is_low.then_some((since, missing));
+        if is_low && now < since + FALL_AFTER {
             return;
         }
         if is_low || rate > self.average + step.max(noise + TAIL) {
-            (self.average, self.stepped, self.low_since) = (rate, now, None);
+            (self.average, self.stepped, self.low) = (rate, now, None);
             return;
         }
         self.variance += elapsed.div_duration_f64(SMOOTHING).min(1.0) * ((rate - self.average).powi(2) - self.variance);
