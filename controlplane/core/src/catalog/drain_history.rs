@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use portolan_federation::policy::Machine;
-use portolan_topology::names::ServiceId;
+use portolan_topology::names::{Locality, ServiceId};
 use portolan_topology::plan::{Paced, pace_with};
 use portolan_topology::policy::ActiveDrain;
 use portolan_topology::policy::model::PolicyObject;
@@ -63,6 +63,13 @@ impl DrainHistory {
 }
 
 impl Planner {
+    /// Whether `locality` is on the ramp of a Drain, so that a new plan gives it a share although its target does not.
+    pub(super) fn is_being_drained(&self, locality: &Locality, now: Duration) -> bool {
+        let wall = self.wall_at(now);
+        let mut running = self.drain_history.0.iter().filter(|it| it.during.contains(&wall));
+        running.any(|it| wall - it.during.start < it.drain.over && it.drain.scope.contains(locality))
+    }
+
     /// The state that the plan of `key` would have if it had been served all along. `None` unless a Drain is ramping, or has
     /// started or ended since the plan was `last_served`.
     pub(super) fn replay_drains(

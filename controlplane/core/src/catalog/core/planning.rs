@@ -138,7 +138,8 @@ impl Core {
             }
             // Until all lists in the standby set have arrived, the plan uses only the endpoints received so far.
             let awaits_share =
-                wanted.priorities.iter().flatten().any(|it| it.share > 0.0 && missing.contains(&it.locality));
+                wanted.priorities.iter().flatten().any(|it| it.share > 0.0 && missing.contains(&it.locality))
+                    || missing.iter().any(|locality| self.planner.is_being_drained(locality, now));
             let listed: &Prepared = listed.get_or_init(|| prepare(Waiting::LeftOut));
             let interim = listed_solution.get_or_init(|| listed.solve(topology)).plan(&key.client);
             let standby_set = standby_set.into_iter().chain(listed.standby_set(&interim)).collect();

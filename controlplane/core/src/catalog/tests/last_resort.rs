@@ -1,6 +1,10 @@
 //! The first answer, and terminating endpoints: no call fails while a backend can serve it.
 
+use portolan_federation::policy::Machine;
+use portolan_federation::policy::model::Change;
+
 use super::*;
+use crate::catalog::model::DrainHistory;
 use crate::catalog::resolve::FIRST_ANSWER;
 
 const WEST: &[(&str, &[&str])] = &[("w1", &["10.2.0.1:80"])];
@@ -27,6 +31,48 @@ fn the_first_answer_waits_for_the_list_that_takes_over_from_a_drained_cluster() 
     assert_eq!(shown(&answer.borrow()), ["?"]);
     world.list("west-a", "a.shop", list(zones(WEST)));
     assert_eq!(shown(&answer.borrow())[0], "0 w1/west-a 100% 10.2.0.1:80");
+}
+
+#[test]
+fn the_first_answer_waits_for_the_list_of_a_cluster_that_is_still_being_drained() {
+    let (mut world, near) = (drained_from(START), [("e1", &["10.1.0.1:80"][..])]);
+    world.local("a.shop", &[]);
+    world.gossip("east-b", "a.shop", &near);
+    let (key, mut stored) = world
+        .inputs
+        .policy
+        .as_ref()
+        .unwrap()
+        .objects
+        .iter()
+        .map(|(key, it)| (key.clone(), StoredPolicy::clone(it)))
+        .next()
+        .unwrap();
+    let PolicyObject::Drain(Drain { spec, .. }) = &mut stored.object else { panic!("{key} is no Drain") };
+    (spec.scope, spec.over) = (Scope::Cluster("east-b".parse().unwrap()), seconds(100));
+    let (at, object) = (stored.at, Some(stored.object.clone()));
+    let change = Change {
+        revision: 1,
+        key: key.clone(),
+        by: String::new(),
+        at,
+        object,
+        verified: None,
+        rollout: None,
+        undoes: None,
+    };
+    world.inputs.policy = Some(std::sync::Arc::new(PolicySet::new(1, [(key, stored.into())].into())));
+    world.now += seconds(30);
+    world.restart();
+    world.core.set_drain_history(DrainHistory::of(&Machine::new(PolicySet::default(), [change].into()), at));
+    let answer = world.watch(query("a.shop", "e1/east-a"));
+    assert_eq!(shown(&answer.borrow()), ["?"]);
+    world.list("east-b", "a.shop", list(zones(&near)));
+    assert!(
+        shown(&answer.borrow()).contains(&"0 e1/east-b 70% 10.1.0.1:80".to_owned()),
+        "{:?}",
+        shown(&answer.borrow())
+    );
 }
 
 #[test]
