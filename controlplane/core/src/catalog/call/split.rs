@@ -164,9 +164,13 @@ fn is_avoided(locality: &Locality, stable: &Plan) -> bool {
     let siblings = || in_use(stable).filter(|it| it.locality.cluster == locality.cluster);
     let cluster: f64 = siblings().map(|it| it.share).sum();
     stable.priorities.iter().flatten().filter(|it| it.locality == *locality && it.ready > 0).any(|it| {
-        // A drain hides a limit. But it would not move calls to a farther zone that it covers too.
-        let is_passed_over =
-            is_drained(it) && siblings().any(|to| is_drained(to) && to.tier > it.tier && to.share > it.share);
+        // A drain hides a limit. But it would not move calls to a farther zone that it covers too, and it takes the last
+        // calls only at the end of its ramp.
+        let is_passed_for = |to: &PlannedLocality| {
+            to.share > it.share
+                && if it.share == 0.0 { to.tier >= it.tier } else { is_drained(to) && to.tier > it.tier }
+        };
+        let is_passed_over = is_drained(it) && siblings().any(is_passed_for);
         ((is_limited(it) && !has_its_part(it, stable)) || is_passed_over) && it.share < cluster / 2.0
     })
 }

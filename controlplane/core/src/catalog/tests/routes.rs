@@ -3,6 +3,7 @@
 use portolan_topology::feedback::{Feedback, Limit};
 use portolan_topology::names::ServicePort;
 use portolan_topology::plan::Solution;
+use portolan_topology::policy::ActiveDrain;
 use portolan_topology::service::EndpointCounts;
 use portolan_topology::view::{LocalityFacts, ServiceView};
 
@@ -113,6 +114,29 @@ fn a_canary_leaves_the_zone_that_the_stable_backend_avoids() {
             assert_eq!(owner.endpoints[&largest.locality][0].address.to_string(), expected, "{limit:?}");
         }
     }
+}
+
+#[test]
+fn a_drain_does_not_return_a_canary_to_the_zone_that_the_stable_backend_avoids() {
+    let pods: Zones<'_> = &[("e1", &["10.0.0.1:80"]), ("e2", &["10.0.0.2:80"])];
+    let mut world = world(pods, &[]);
+    let served = present(&world.watch(query("main.shop", "e1/east-a")).borrow());
+    let (mut policy, client) = ((*served.policy).clone(), place("e1/east-a"));
+    let (scope, over) = ("zone=e1".parse().unwrap(), seconds(60));
+    policy.drains.push(ActiveDrain { name: "e1".to_owned(), scope, percent: 50, over, restore_over: over });
+    let counts = |endpoints: &[_]| LocalityFacts { endpoints: EndpointCounts::of(endpoints), ..<_>::default() };
+    let localities = served.endpoints.iter().map(|(at, endpoints)| (at.clone(), counts(endpoints))).collect();
+    let view =
+        ServiceView { service: service("main.shop"), localities, demand: <_>::default(), liveness: <_>::default() };
+    let plan = |feedback: &Feedback| Solution::new(&view, &world.inputs.topology, &policy, feedback).plan(&client);
+    let stays = |stable: &Feedback| {
+        let (plan, _) = follow(&plan(stable), &plan(&Feedback::default()), &policy);
+        plan.priorities[0].iter().any(|it| it.locality == client)
+    };
+    let mut feedback = Feedback::default();
+    assert!(stays(&feedback));
+    feedback.limits.insert(client.clone(), [(client.clone(), Limit::Degraded { share: 0.0 })].into());
+    assert!(!stays(&feedback));
 }
 
 #[test]
