@@ -13,6 +13,9 @@ use portolan_topology::policy::model::Effective;
 
 use crate::catalog::answer::ServedService;
 
+/// Just over the largest share with which path health tests a failing path.
+const ABOVE_A_TEST: f64 = 0.051;
+
 type Entries<'a> = Vec<&'a PlannedLocality>;
 
 /// What the clients of a canary are served, given the answers for the `stable` backend and for its `own` name.
@@ -164,11 +167,11 @@ fn is_avoided(locality: &Locality, stable: &Plan) -> bool {
     let siblings = || in_use(stable).filter(|it| it.locality.cluster == locality.cluster);
     let cluster: f64 = siblings().map(|it| it.share).sum();
     stable.priorities.iter().flatten().filter(|it| it.locality == *locality && it.ready > 0).any(|it| {
-        // A drain hides a limit. But it would not move calls to a farther zone that it covers too, and it takes the last
-        // calls only at the end of its ramp.
+        // A drained entry does not say that path health limits it too. That shows if its calls go to a farther zone which is
+        // also drained, or if it has no more than a test. Otherwise such a share is the end of a ramp, which the canary may skip.
         let is_passed_for = |to: &PlannedLocality| {
             to.share > it.share
-                && if it.share == 0.0 { to.tier >= it.tier } else { is_drained(to) && to.tier > it.tier }
+                && if it.share < ABOVE_A_TEST { to.tier >= it.tier } else { is_drained(to) && to.tier > it.tier }
         };
         let is_passed_over = is_drained(it) && siblings().any(is_passed_for);
         ((is_limited(it) && !has_its_part(it, stable)) || is_passed_over) && it.share < cluster / 2.0

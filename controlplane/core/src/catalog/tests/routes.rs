@@ -135,8 +135,10 @@ fn a_drain_does_not_return_a_canary_to_the_zone_that_the_stable_backend_avoids()
     };
     let mut feedback = Feedback::default();
     assert!(stays(&feedback));
-    feedback.limits.insert(client.clone(), [(client.clone(), Limit::Degraded { share: 0.0 })].into());
-    assert!(!stays(&feedback));
+    for share in [0.0, 0.05] {
+        feedback.limits.insert(client.clone(), [(client.clone(), Limit::Degraded { share })].into());
+        assert!(!stays(&feedback), "{share}");
+    }
 }
 
 #[test]
