@@ -2,10 +2,13 @@
 //!
 //! Everything except [`cache`] is a pure function. Streams, subscriptions and nonces belong to [`crate::xds`].
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use envoy_types::pb::envoy::config::route::v3::RouteConfiguration;
+use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
 use serde::Serialize;
 use xxhash_rust::xxh3::xxh3_64;
@@ -239,6 +242,17 @@ impl Encoded {
     pub(crate) fn has_endpoints_of(&self, other: &Self) -> bool {
         let hash = |it: &Self| *it.0.unweighted.get_or_init(|| endpoints::unweighted_hash(it.bytes()));
         hash(self).is_some() && hash(self) == hash(other)
+    }
+
+    /// Whether a ClusterLoadAssignment is the empty one.
+    pub(crate) fn has_no_endpoints(&self) -> bool {
+        *self.bytes() == endpoints::absent(self.name()).encode_to_vec()
+    }
+
+    /// The clusters that a RouteConfiguration forwards to.
+    pub(crate) fn routed_clusters(&self) -> BTreeSet<String> {
+        let mut hosts = RouteConfiguration::decode(self.bytes().clone()).unwrap_or_default().virtual_hosts;
+        hosts.iter_mut().flat_map(|host| &mut host.routes).flat_map(route::clusters).map(std::mem::take).collect()
     }
 }
 

@@ -74,6 +74,16 @@ pub(super) fn every_request(action: Action) -> Route {
     }
 }
 
+/// The clusters that `route` forwards to.
+pub(super) fn clusters(route: &mut Route) -> Vec<&mut String> {
+    let Some(Action::Route(action)) = &mut route.action else { return Vec::new() };
+    match &mut action.cluster_specifier {
+        Some(ClusterSpecifier::Cluster(name)) => vec![name],
+        Some(ClusterSpecifier::WeightedClusters(split)) => split.clusters.iter_mut().map(|it| &mut it.name).collect(),
+        _ => Vec::new(),
+    }
+}
+
 pub(super) fn duration(duration: std::time::Duration) -> Duration {
     Duration {
         // Policies hold at most a century.

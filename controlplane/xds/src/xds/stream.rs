@@ -43,6 +43,8 @@ use crate::xds_common::{NAMESPACE, metadata};
 const BATCH: Duration = Duration::from_millis(20);
 /// Stock grpc-js reconnects to every backend at each update. It gets this long for its calls between the steps of a ramp.
 const RECONNECT_PAUSE: Duration = Duration::from_secs(1);
+/// How long a route waits for the first endpoints of a static cluster. The resources of one change arrive in any order.
+const ENDPOINTS_WAIT: Duration = Duration::from_secs(1);
 /// A stream is closed if its client reads nothing for this long.
 pub(super) const STALL: Duration = Duration::from_secs(60);
 /// What a subscribed name costs, in bytes, besides two copies of its text.
@@ -118,6 +120,8 @@ struct State<V: Wire> {
     waiting: vec::IntoIter<Response>,
     flush_at: Option<Instant>,
     last_flush: Option<Instant>,
+    /// When routes that wait for endpoints are sent without them.
+    routes_at: Option<Instant>,
     /// The start times of the oldest unsent endpoint change, and of the oldest that is not ACKed yet.
     unsent: Option<Instant>,
     unacked: Option<Instant>,
@@ -206,6 +210,7 @@ impl<V: Wire> ClientStream<V> {
             waiting: vec::IntoIter::default(),
             flush_at: None,
             last_flush: None,
+            routes_at: None,
             unsent: None,
             unacked: None,
             timer: None,
@@ -353,7 +358,7 @@ impl<V: Wire> State<V> {
     fn next_flush(&self) -> Option<Instant> {
         match (self.identity.class, self.identity.variant) {
             (ClientClass::GrpcJs, Variant::Plain) => self.protocol.pace_weights(self.flush_at?, RECONNECT_PAUSE),
-            _ => self.flush_at,
+            _ => self.flush_at.into_iter().chain(self.routes_at).min(),
         }
     }
 
@@ -524,7 +529,11 @@ impl<V: Wire> State<V> {
         let now = Instant::now();
         // A dirty kind may yield no response: the client reconnected with that content, or NACKed it before.
         let dirty = self.protocol.dirty();
-        self.waiting = self.protocol.flush().into_iter();
+        let routes_wait = self.protocol.dirty().any(|kind| kind == Kind::Rds)
+            && self.has_static_clusters()
+            && self.protocol.routes_to_an_empty_cluster();
+        self.routes_at = self.routes_at.or(Some(now + ENDPOINTS_WAIT)).filter(|at| routes_wait && *at > now);
+        self.waiting = self.protocol.flush_with(self.routes_at.is_some()).into_iter();
         if self.waiting.len() > 0 {
             self.last_flush = Some(now);
         }

@@ -368,6 +368,17 @@ impl AckState {
         !self.dirty.is_empty() || !self.again.is_empty()
     }
 
+    /// What the client holds and what it is due, for each resource that is to be replaced.
+    pub(in crate::xds) fn replacements(&self) -> impl Iterator<Item = (&Encoded, &Encoded)> {
+        let entries = self.dirty.iter().filter_map(|name| self.entries.get(name));
+        entries.filter_map(|entry| entry.held.as_ref().zip(entry.wanted()))
+    }
+
+    /// Whether `name` is subscribed, and the client has no endpoints for it even after the next response.
+    pub(in crate::xds) fn lacks_endpoints(&self, name: &str) -> bool {
+        self.entries.get(name).is_some_and(|entry| entry.wanted().is_none_or(Encoded::has_no_endpoints))
+    }
+
     /// Whether all that is due is new weights for endpoints that the client holds.
     pub(in crate::xds) fn has_only_new_weights(&self) -> bool {
         let is_reweighted =

@@ -256,6 +256,14 @@ impl<V: Variant> Stream<V> {
         (!acks.awaits_answer()).then(|| acks.accepted_at().map_or(due, |at| due.max(at + pause)))
     }
 
+    /// Whether a due route would begin to send calls to a cluster that the client has without endpoints.
+    pub(super) fn routes_to_an_empty_cluster(&self) -> bool {
+        let [routes, endpoints] = [Kind::Rds, Kind::Eds].map(|kind| &self.kinds[kind as usize].subscription().acks);
+        routes.replacements().any(|(held, due)| {
+            due.routed_clusters().difference(&held.routed_clusters()).any(|cluster| endpoints.lacks_endpoints(cluster))
+        })
+    }
+
     /// Refreshes the dirty bit of `kind`. It must be called after every change to that kind's state.
     fn look_at(&mut self, kind: Kind) {
         if self.kinds[kind as usize].subscription().is_dirty() {
@@ -277,6 +285,11 @@ impl<V: Variant> Stream<V> {
     /// Takes all due responses, in the required order: CDS, EDS, SDS, LDS, RDS, and last the removal of clusters that
     /// no route uses. Listeners, routes and cluster removals wait while an Envoy is warming a cluster.
     pub fn flush(&mut self) -> Vec<Response> {
+        self.flush_with(false)
+    }
+
+    /// Like [`Stream::flush`]. With `routes_wait`, it stops after SDS.
+    pub(super) fn flush_with(&mut self, routes_wait: bool) -> Vec<Response> {
         let mut responses = Vec::new();
         let mut changed = BTreeSet::new();
         responses.extend(self.respond(Kind::Cds, true, &mut changed));
@@ -289,7 +302,7 @@ impl<V: Variant> Stream<V> {
             responses.extend(self.respond(kind, false, &mut BTreeSet::new()));
         }
         let last = [Kind::Lds, Kind::Rds, Kind::Cds];
-        if last.into_iter().any(|kind| self.dirty & bit(kind) != 0) && !self.is_warming() {
+        if last.into_iter().any(|kind| self.dirty & bit(kind) != 0) && !routes_wait && !self.is_warming() {
             for kind in last {
                 let keep_absent = kind == Kind::Cds && self.may_have_old_routes();
                 responses.extend(self.respond(kind, keep_absent, &mut BTreeSet::new()));

@@ -1,12 +1,16 @@
 //! The routes of services, on the stream of a client.
 
+use std::time::Duration;
+
 use envoy_types::pb::envoy::config::route::v3::RouteConfiguration;
+use portolan_core::catalog::served::Served;
 use portolan_core::fixtures::served;
 use portolan_kube::fixtures::planned;
 use prost::Message;
+use tokio::time::{Instant, sleep};
 
 use super::SHOP;
-use super::harness::Plane;
+use super::harness::{Ads, Plane};
 use crate::resources::Kind;
 
 const WEB: &str = "web.shop:8080";
@@ -69,4 +73,50 @@ async fn routes_are_withheld_until_it_is_known_which_services_have_them() {
     ads.silent().await;
     leads_to(&plane, "a");
     assert!(text(&ads.take(Kind::Rds, &[SHOP]).await).contains(BACKEND));
+}
+
+const STATIC_CLUSTERS: &[&str] = &["a.shop.svc.cluster.local:8080", SHOP];
+
+/// An Envoy with static clusters for `checkout.shop` and for `a.shop`, which does not exist yet.
+async fn static_envoy() -> (Plane, Ads) {
+    let plane = Plane::start();
+    plane.catalog.publish("checkout.shop", &served(&["10.0.0.1:80"]));
+    plane.catalog.publish("a.shop", &Served::Absent);
+    let mut ads = plane.open().await;
+    ads.node.as_mut().unwrap().user_agent_name = "envoy".to_owned();
+    for (kind, names) in [(Kind::Eds, STATIC_CLUSTERS), (Kind::Rds, &[SHOP])] {
+        ads.subscribe(kind, names).await;
+        ads.take(kind, names).await;
+    }
+    (plane, ads)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_static_cluster_gets_its_first_endpoints_before_a_route_leads_to_it() {
+    let (plane, mut ads) = static_envoy().await;
+    let began = Instant::now();
+    leads_to(&plane, "a");
+    // Each resource is updated by a task of its own, so those of one change can arrive in any order.
+    for service in ["checkout.shop", "a.shop"] {
+        sleep(Duration::from_millis(100)).await;
+        plane.catalog.publish(service, &served(&["10.0.0.2:80"]));
+        ads.take(Kind::Eds, STATIC_CLUSTERS).await;
+    }
+    assert!(text(&ads.take(Kind::Rds, &[SHOP]).await).contains(STATIC_CLUSTERS[0]));
+    assert_eq!(began.elapsed(), Duration::from_millis(200), "no endpoints wait, and the route waits only for its own");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_route_waits_a_second_for_a_static_cluster_that_stays_empty_and_its_removal_does_not_wait() {
+    let (plane, mut ads) = static_envoy().await;
+    for _ in 0..2 {
+        ads.silent().await;
+        let began = Instant::now();
+        leads_to(&plane, "a");
+        assert!(text(&ads.take(Kind::Rds, &[SHOP]).await).contains(STATIC_CLUSTERS[0]));
+        assert_eq!(began.elapsed(), Duration::from_secs(1));
+        plane.server.services().replace_routes(&"use1-a".parse().unwrap(), [].into());
+        ads.take(Kind::Rds, &[SHOP]).await;
+        assert!(began.elapsed() < Duration::from_millis(1100));
+    }
 }

@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 
 use envoy_types::pb::envoy::config::core::v3::Http1ProtocolOptions;
 use envoy_types::pb::envoy::config::listener::v3::{FilterChain, FilterChainMatch, Listener};
-use envoy_types::pb::envoy::config::route::v3::route::Action;
 use envoy_types::pb::envoy::config::route::v3::route_action::ClusterSpecifier;
 use envoy_types::pb::envoy::config::route::v3::{Route, RouteConfiguration};
 use envoy_types::pb::envoy::extensions::filters::http::on_demand::v3::{OnDemand, OnDemandCds};
@@ -21,7 +20,7 @@ use crate::resources::class::ClientClass::Envoy;
 use crate::resources::gateway::GatewayResources;
 use crate::resources::listener::over_ads;
 use crate::resources::name::{NOWHERE, clusters_of};
-use crate::resources::route::forwarding;
+use crate::resources::route::{clusters, forwarding};
 use crate::resources::{Encoded, Kind, Lookup, retry, shard};
 
 /// One port of a service or of a Pod, under its federated or its cluster-local names.
@@ -89,14 +88,5 @@ fn configuration(name: &str, proxied: &[Proxied], http1: bool) -> RouteConfigura
         name: name.to_owned(),
         virtual_hosts: proxied.iter().map(host).chain([unknown]).collect(),
         ..Default::default()
-    }
-}
-
-fn clusters(route: &mut Route) -> Vec<&mut String> {
-    let Some(Action::Route(action)) = &mut route.action else { return Vec::new() };
-    match &mut action.cluster_specifier {
-        Some(ClusterSpecifier::Cluster(name)) => vec![name],
-        Some(ClusterSpecifier::WeightedClusters(split)) => split.clusters.iter_mut().map(|it| &mut it.name).collect(),
-        _ => Vec::new(),
     }
 }
