@@ -22,7 +22,8 @@ if [ ! -x "$binary" ]; then
   started=$SECONDS
   log="$cache/build.log"
   stamp=k8s.io/component-base/version
-  go build -v -trimpath -o "$binary.new" -ldflags "-s -w -X $stamp.gitVersion=v$version -X $stamp.gitMajor=1 \
+  # Without inlining and debug information, the build takes a third less time.
+  GOGC=400 go build -v -trimpath -gcflags 'all=-l -dwarf=false' -o "$binary.new" -ldflags "-s -w -X $stamp.gitVersion=v$version -X $stamp.gitMajor=1 \
     -X $stamp.gitMinor=$(cut -d. -f2 <<<"$version") -X $stamp.gitTreeState=clean" . >"$log" 2>&1 &
   build=$!
   trap 'kill "$build" 2>/dev/null || true' EXIT
