@@ -19,7 +19,8 @@ use crate::policy::EffectivePolicy;
 const NOTHING: f64 = 1e-9;
 
 /// The limits that apply to `source`. A cap that is 1 or more, or NaN, is ignored.
-pub(super) fn limits_of<'a>(
+#[doc(hidden)]
+pub fn limits_of<'a>(
     feedback: &'a Feedback,
     policy: &EffectivePolicy,
     source: &Locality,

@@ -38,6 +38,8 @@ use crate::names::{ClusterName, Locality, RegionName, ServiceId};
 pub(crate) use balance::TOLERANCE;
 #[cfg(test)]
 use bugs::spoilt;
+#[doc(hidden)]
+pub use limits::limits_of;
 pub use loads::{Constraint, Inflow, Load};
 #[doc(hidden)]
 pub use pace::Particulars;

@@ -1,6 +1,6 @@
 //! The catalog's answer to a query.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -38,6 +38,8 @@ pub struct ServedService {
     pub policy: Arc<Effective>,
     /// The endpoints that are served but not yet warm.
     pub warming: BTreeMap<SocketAddr, Warming>,
+    /// The destinations that path health limits. The plan does not show that for one which is also drained.
+    pub limited: BTreeSet<Locality>,
 }
 
 /// How far an endpoint is in its warm-up.

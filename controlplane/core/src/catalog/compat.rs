@@ -177,6 +177,7 @@ impl ServedService {
             endpoints: Arc::new(endpoints.into_iter().map(|(locality, list)| (locality, list.into())).collect()),
             policy: Arc::new(Arc::unwrap_or_clone(policy).into()),
             warming: [].into(),
+            limited: [].into(),
         }
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use portolan_topology::feedback::{Feedback, Limit, Mode, Modes};
 use portolan_topology::names::{ClusterName, Locality, RegionName, ServiceId, ServicePort};
-use portolan_topology::plan::{Load, Plan, Solution, full_target};
+use portolan_topology::plan::{Load, Plan, Solution, full_target, limits_of};
 use portolan_topology::policy::model::{Effective, PolicySet};
 use portolan_topology::policy::{Warmup, WeightedCluster};
 use portolan_topology::topology::Topology;
@@ -91,6 +91,11 @@ impl Prepared {
     pub(super) fn solve<'a>(&'a self, topology: &'a Topology) -> Solution<'a> {
         Solution::full(&self.assembled.view, topology, &self.policy, &self.feedback)
             .with_cluster_local(&self.local_demand)
+    }
+
+    /// The destinations that path health limits for `source`.
+    pub(super) fn limited(&self, source: &Locality) -> BTreeSet<Locality> {
+        limits_of(&self.feedback, &self.policy, source).map(|(to, _)| to.clone()).collect()
     }
 
     /// Narrows the inputs to the `cluster` of a Pod that is called by name, if there is one. Restrictions still apply.

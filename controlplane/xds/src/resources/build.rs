@@ -184,7 +184,7 @@ pub(super) fn is_unchanged(kind: Kind, before: &Served, now: &Served) -> bool {
         (Served::Present(before), Served::Present(now)) => {
             // Destructure every field, so that adding one forces a review of this function.
             let before = &**before;
-            let ServedService { port, plan, dropped, endpoints, policy, warming } = before;
+            let ServedService { port, plan, dropped, endpoints, policy, warming, limited: _ } = before;
             let same_service = *port == now.port && *policy == now.policy;
             match kind {
                 Kind::Sds | Kind::Lds => same_service,

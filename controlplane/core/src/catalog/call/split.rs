@@ -13,14 +13,11 @@ use portolan_topology::policy::model::Effective;
 
 use crate::catalog::answer::ServedService;
 
-/// Just over the largest share with which path health tests a failing path.
-const ABOVE_A_TEST: f64 = 0.051;
-
 type Entries<'a> = Vec<&'a PlannedLocality>;
 
 /// What the clients of a canary are served, given the answers for the `stable` backend and for its `own` name.
 pub(super) fn serve(stable: &ServedService, own: &ServedService) -> ServedService {
-    let (plan, borrowed) = follow(&stable.plan, &own.plan.to_plan(), &own.policy);
+    let (plan, borrowed) = follow(&stable.plan, &stable.limited, &own.plan.to_plan(), &own.policy);
     let endpoints = plan.priorities.iter().flatten().filter_map(|PlannedLocality { locality, .. }| {
         let owner = if borrowed.contains(locality) { stable } else { own };
         Some((locality.clone(), owner.endpoints.get(locality)?.clone()))
@@ -33,12 +30,18 @@ pub(super) fn serve(stable: &ServedService, own: &ServedService) -> ServedServic
         dropped: own.dropped,
         policy: own.policy.clone(),
         warming,
+        limited: own.limited.clone(),
     }
 }
 
 /// Gives each cluster the share that it has in the `stable` plan. Also returns the localities in which the stable backend
-/// takes the calls, because the canary has nothing usable in that cluster.
-pub(in crate::catalog) fn follow(stable: &Plan, own: &Plan, policy: &Effective) -> (Plan, BTreeSet<Locality>) {
+/// takes the calls, because the canary has nothing usable in that cluster. `limited`: see [`ServedService::limited`].
+pub(in crate::catalog) fn follow(
+    stable: &Plan,
+    limited: &BTreeSet<Locality>,
+    own: &Plan,
+    policy: &Effective,
+) -> (Plan, BTreeSet<Locality>) {
     let home = &own.client.cluster;
     let with = |priorities: Vec<Vec<PlannedLocality>>| Plan {
         priorities: priorities.into_iter().filter(|priority| !priority.is_empty()).collect(),
@@ -54,7 +57,7 @@ pub(in crate::catalog) fn follow(stable: &Plan, own: &Plan, policy: &Effective) 
     let mut unplaced: BTreeMap<&ClusterName, VecDeque<Entries<'_>>> = BTreeMap::new();
     for is_last in [false, true] {
         for priority in &own.priorities {
-            let usable = priority.iter().filter(|it| is_usable(it, stable) && is_ahead(it, stable) == is_last);
+            let usable = priority.iter().filter(|it| is_usable(it, stable, limited) && is_ahead(it, stable) == is_last);
             for (cluster, entries) in by_cluster(usable) {
                 unplaced.entry(cluster).or_default().push_back(entries);
             }
@@ -135,13 +138,13 @@ fn is_broken_alone(stable: &Plan, own: &Plan) -> bool {
 }
 
 /// Whether an entry of the canary's own plan may take calls. A drained one may until the stable backend has left too.
-fn is_usable(entry: &PlannedLocality, stable: &Plan) -> bool {
+fn is_usable(entry: &PlannedLocality, stable: &Plan, limited: &BTreeSet<Locality>) -> bool {
     let is_leaving = |it: &PlannedLocality| {
         it.locality.cluster == entry.locality.cluster
             && matches!(it.because, Reason::Drained { .. } | Reason::DrainedButLast { .. } | Reason::Ramping { .. })
     };
     match entry.because {
-        _ if entry.unhealthy || entry.ready == 0 || is_avoided(&entry.locality, stable) => false,
+        _ if entry.unhealthy || entry.ready == 0 || is_avoided(&entry.locality, stable, limited) => false,
         Reason::Drained { .. } if entry.share > 0.0 => true,
         Reason::Drained { .. } | Reason::DrainedButLast { .. } => in_use(stable).any(is_leaving),
         _ => true,
@@ -163,17 +166,13 @@ fn is_ahead(entry: &PlannedLocality, stable: &Plan) -> bool {
 }
 
 /// Whether the stable backend has ready pods in `locality`, but has moved most calls to other zones of that cluster.
-fn is_avoided(locality: &Locality, stable: &Plan) -> bool {
+fn is_avoided(locality: &Locality, stable: &Plan, limited: &BTreeSet<Locality>) -> bool {
     let siblings = || in_use(stable).filter(|it| it.locality.cluster == locality.cluster);
     let cluster: f64 = siblings().map(|it| it.share).sum();
     stable.priorities.iter().flatten().filter(|it| it.locality == *locality && it.ready > 0).any(|it| {
-        // A drained entry does not say that path health limits it too. That shows if its calls go to a farther zone which is
-        // also drained, or if it has no more than a test. Otherwise such a share is the end of a ramp, which the canary may skip.
-        let is_passed_for = |to: &PlannedLocality| {
-            to.share > it.share
-                && if it.share < ABOVE_A_TEST { to.tier >= it.tier } else { is_drained(to) && to.tier > it.tier }
-        };
-        let is_passed_over = is_drained(it) && siblings().any(is_passed_for);
+        // A limit can lapse while a drain leaves no calls to test the path.
+        let has_left = it.share == 0.0 && siblings().any(|to| to.share > 0.0 && to.tier >= it.tier);
+        let is_passed_over = is_drained(it) && (has_left || limited.contains(locality));
         ((is_limited(it) && !has_its_part(it, stable)) || is_passed_over) && it.share < cluster / 2.0
     })
 }

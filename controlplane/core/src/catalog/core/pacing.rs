@@ -6,11 +6,9 @@ use std::time::Duration;
 
 use portolan_topology::changes::Selection;
 use portolan_topology::plan::{Paced, Plan, pace_with};
-use portolan_topology::policy::model::Effective;
 
 use super::keys::{Key, PlanKey};
 use super::{Core, reconcile};
-use crate::catalog::assemble::Assembled;
 use crate::catalog::endpoints::Endpoints;
 use crate::catalog::inputs::Inputs;
 use crate::catalog::model::ServedService;
@@ -86,7 +84,7 @@ impl Core {
             standby_set.contains(&it.region) && assembled.endpoints.contains_key(it)
         });
         let served_before = before.map(|planned| planned.served.as_ref());
-        let served = serve(self.inputs(), key, listed, paced.plan.dropped(), assembled, policy, served_before);
+        let served = serve(self.inputs(), key, listed, paced.plan.dropped(), prepared, served_before);
         // The timeout starts when the first plan needs the lists. If each query restarted it, a client could be sent an
         // xDS cluster and then get no answer when it subscribes to that cluster.
         let since = self.plans.wanted_since(&key.service_port()).unwrap_or(now);
@@ -134,10 +132,10 @@ fn serve(
     key: &PlanKey,
     mut plan: Plan,
     dropped: f64,
-    assembled: &Assembled,
-    policy: &Effective,
+    prepared: &Prepared,
     before: Option<&ServedService>,
 ) -> ServedService {
+    let Prepared { assembled, policy, .. } = prepared;
     // The share of an omitted locality is redistributed to the others immediately.
     if let Some(first) = plan.priorities.first_mut() {
         let sum = first.iter().map(|planned| planned.share).sum::<f64>() / (1.0 - dropped);
@@ -155,5 +153,6 @@ fn serve(
         Some(before) if *before.policy == *policy => before.policy.clone(),
         _ => Arc::new(policy.clone()),
     };
-    ServedService { port: key.port, plan: plan.into(), dropped, endpoints, policy, warming: assembled.warming.clone() }
+    let (warming, limited) = (assembled.warming.clone(), prepared.limited(&key.client));
+    ServedService { port: key.port, plan: plan.into(), dropped, endpoints, policy, warming, limited }
 }

@@ -334,10 +334,16 @@ fn drained_from(begins: Duration) -> World {
     let mut world = World::new();
     world.local("a.shop", &[("e1", &["10.0.0.1:80"])]);
     world.remote("west-a", "a.shop", &[("w1", &["10.2.0.1:80"])]);
+    drain(&mut world, Scope::Cluster("east-a".parse().unwrap()), 100, begins);
+    world
+}
+
+/// Makes a Drain without ramps the only policy.
+fn drain(world: &mut World, scope: Scope, percent: u32, begins: Duration) {
     let spec = DrainSpec {
-        scope: Scope::Cluster("east-a".parse().unwrap()),
+        scope,
         services: None,
-        percent: 100,
+        percent,
         over: Duration::ZERO,
         restore_over: Duration::ZERO,
         start_time: Some(super::core::timestamp(begins)),
@@ -356,7 +362,6 @@ fn drained_from(begins: Duration) -> World {
     };
     world.inputs.policy = Some(PolicySet::new(1, [("Drain/d".to_owned(), stored.into())].into()).into());
     world.apply();
-    world
 }
 
 /// Advances one minute and runs every due tick, because a drain or restore may take several.

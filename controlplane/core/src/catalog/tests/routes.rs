@@ -3,12 +3,11 @@
 use portolan_topology::feedback::{Feedback, Limit};
 use portolan_topology::names::ServicePort;
 use portolan_topology::plan::Solution;
-use portolan_topology::policy::ActiveDrain;
 use portolan_topology::service::EndpointCounts;
 use portolan_topology::view::{LocalityFacts, ServiceView};
 
-use super::seconds;
-use super::world::{World, cluster, place, present, query, service, shown};
+use super::world::{START, World, cluster, place, present, query, service, shown};
+use super::{drain, seconds};
 use crate::catalog::call::{BackendRef, Call, Via, follow, resolve};
 use crate::catalog::core::Key;
 use crate::catalog::findings::{Findings, PortFindings};
@@ -108,7 +107,7 @@ fn a_canary_leaves_the_zone_that_the_stable_backend_avoids() {
             let service = service("main.shop");
             let view = ServiceView { service, localities, demand: <_>::default(), liveness: <_>::default() };
             let plan = Solution::new(&view, &world.inputs.topology, &stable.policy, &feedback).plan(&client);
-            let (plan, borrowed) = follow(&plan, &own.plan.to_plan(), &own.policy);
+            let (plan, borrowed) = follow(&plan, &[client].into(), &own.plan.to_plan(), &own.policy);
             let largest = plan.priorities[0].iter().find(|it| it.share > 0.99).expect("one zone takes the calls");
             let owner = if borrowed.contains(&largest.locality) { &stable } else { &own };
             assert_eq!(owner.endpoints[&largest.locality][0].address.to_string(), expected, "{limit:?}");
@@ -116,28 +115,34 @@ fn a_canary_leaves_the_zone_that_the_stable_backend_avoids() {
     }
 }
 
+/// Path health limits the path of the clients to their own zone, for the service `name`.
+fn limit_home(world: &mut World, name: &str, limit: Limit) {
+    let limits = vec![(place("e1/east-a"), vec![(place("e1/east-a"), limit)])];
+    let port =
+        PortFindings { port: 80, scope: NameScope::Federation, follows_estimates: true, limits, estimates: vec![] };
+    let findings = Findings { ports: vec![port], ..Findings::default() };
+    world.core.set_findings(vec![(cluster("east-a"), service(name), findings)], world.now);
+}
+
 #[test]
-fn a_drain_does_not_return_a_canary_to_the_zone_that_the_stable_backend_avoids() {
-    let pods: Zones<'_> = &[("e1", &["10.0.0.1:80"]), ("e2", &["10.0.0.2:80"])];
-    let mut world = world(pods, &[]);
-    let served = present(&world.watch(query("main.shop", "e1/east-a")).borrow());
-    let (mut policy, client) = ((*served.policy).clone(), place("e1/east-a"));
-    let (scope, over) = ("zone=e1".parse().unwrap(), seconds(60));
-    policy.drains.push(ActiveDrain { name: "e1".to_owned(), scope, percent: 50, over, restore_over: over });
-    let counts = |endpoints: &[_]| LocalityFacts { endpoints: EndpointCounts::of(endpoints), ..<_>::default() };
-    let localities = served.endpoints.iter().map(|(at, endpoints)| (at.clone(), counts(endpoints))).collect();
-    let view =
-        ServiceView { service: service("main.shop"), localities, demand: <_>::default(), liveness: <_>::default() };
-    let plan = |feedback: &Feedback| Solution::new(&view, &world.inputs.topology, &policy, feedback).plan(&client);
-    let stays = |stable: &Feedback| {
-        let (plan, _) = follow(&plan(stable), &plan(&Feedback::default()), &policy);
-        plan.priorities[0].iter().any(|it| it.locality == client)
+fn a_canary_keeps_its_share_of_a_drained_zone_unless_the_stable_backend_avoids_that() {
+    let zones = |pods: [&'static [&'static str]; 2]| [("e1", pods[0]), ("e2", pods[1])];
+    let drained = |percent| {
+        let mut world =
+            world(&zones([&["10.0.0.1:80"], &["10.0.0.2:80"]]), &zones([&["10.0.1.1:80"], &["10.0.1.2:80"]]));
+        drain(&mut world, "zone=e1".parse().unwrap(), percent, START);
+        world
     };
-    let mut feedback = Feedback::default();
-    assert!(stays(&feedback));
-    for share in [0.0, 0.05] {
-        feedback.limits.insert(client.clone(), [(client.clone(), Limit::Degraded { share })].into());
-        assert!(!stays(&feedback), "{share}");
+    for share in [0.0, 0.05, 0.25] {
+        let mut world = drained(50);
+        limit_home(&mut world, "main.shop", Limit::Degraded { share });
+        assert_eq!(canary(&mut world)[0], "0 e2/east-a 100% 10.0.1.2:80", "{share}");
+    }
+    for percent in [50, 97] {
+        let mut world = drained(percent);
+        let stable = world.shown(query("main.shop", "e1/east-a"));
+        let expected = stable.iter().filter(|it| it.starts_with("0 ")).map(|it| it.replace("10.0.0.", "10.0.1."));
+        assert_eq!(canary(&mut world), Vec::from_iter(expected), "{percent}");
     }
 }
 
@@ -147,11 +152,7 @@ fn a_canary_ignores_the_limits_of_its_own_name() {
     for limit in [Limit::Unreachable, Limit::Degraded { share: 0.75 }] {
         let mut world =
             world(&zones([&["10.0.0.1:80"], &["10.0.0.2:80"]]), &zones([&["10.0.1.1:80"], &["10.0.1.2:80"]]));
-        let limits = vec![(place("e1/east-a"), vec![(place("e1/east-a"), limit)])];
-        let port =
-            PortFindings { port: 80, scope: NameScope::Federation, follows_estimates: true, limits, estimates: vec![] };
-        let findings = Findings { ports: vec![port], ..Findings::default() };
-        world.core.set_findings(vec![(cluster("east-a"), service("next.shop"), findings)], world.now);
+        limit_home(&mut world, "next.shop", limit);
         let home = "0 e1/east-a 100% 10.0.1.1:80";
         assert_eq!(canary(&mut world)[0], home, "{limit:?}");
         assert_ne!(world.shown(query("next.shop", "e1/east-a"))[0], home, "{limit:?}");
@@ -203,7 +204,8 @@ fn a_canary_fails_back_on_the_ramp_although_only_one_backend_runs_in_the_next_cl
         for _ in 0..120 {
             world.wait(seconds(1));
             let [stable, own] = answers.each_ref().map(|it| present(&it.borrow()));
-            let plans = [stable.plan.to_plan(), follow(&stable.plan, &own.plan.to_plan(), &own.policy).0];
+            let plans =
+                [stable.plan.to_plan(), follow(&stable.plan, &stable.limited, &own.plan.to_plan(), &own.policy).0];
             let [theirs, ours] = plans
                 .map(|plan| plan.priorities[0].iter().find(|it| it.locality == plan.client).map_or(0.0, |it| it.share));
             assert!((ours - theirs).abs() < 0.01, "{ours} instead of {theirs}, with {wider} in two clusters");

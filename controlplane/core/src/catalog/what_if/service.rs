@@ -479,7 +479,7 @@ pub(super) fn split<'a>(
     let (theirs, own) = (stable.solve(topology), canary.solve(topology));
     let mut flows = [Flows::new(), Flows::new()];
     for (source, rate) in demand {
-        let (plan, borrowed) = follow(&theirs.plan(source), &own.plan(source), &canary.policy);
+        let (plan, borrowed) = follow(&theirs.plan(source), &stable.limited(source), &own.plan(source), &canary.policy);
         for entry in plan.priorities.iter().flatten().filter(|entry| entry.share > 0.0 && !entry.unhealthy) {
             let is_borrowed = borrowed.contains(&entry.locality);
             // An entry for a cluster's gateways stands for all of its zones.
