@@ -13,6 +13,7 @@ use std::vec;
 
 use futures::{Stream, StreamExt};
 use parking_lot::Mutex;
+use portolan_topology::flat_map::FlatMap;
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
 use tonic::{Status, Streaming};
 use tracing::{debug, warn};
@@ -120,8 +121,8 @@ struct State<V: Wire> {
     waiting: vec::IntoIter<Response>,
     flush_at: Option<Instant>,
     last_flush: Option<Instant>,
-    /// When routes that wait for endpoints are sent without them.
-    routes_at: Option<Instant>,
+    /// The empty clusters that due routes wait for, each with the end of that wait.
+    awaited: FlatMap<String, Instant>,
     /// The start times of the oldest unsent endpoint change, and of the oldest that is not ACKed yet.
     unsent: Option<Instant>,
     unacked: Option<Instant>,
@@ -210,7 +211,7 @@ impl<V: Wire> ClientStream<V> {
             waiting: vec::IntoIter::default(),
             flush_at: None,
             last_flush: None,
-            routes_at: None,
+            awaited: FlatMap::default(),
             unsent: None,
             unacked: None,
             timer: None,
@@ -358,7 +359,7 @@ impl<V: Wire> State<V> {
     fn next_flush(&self) -> Option<Instant> {
         match (self.identity.class, self.identity.variant) {
             (ClientClass::GrpcJs, Variant::Plain) => self.protocol.pace_weights(self.flush_at?, RECONNECT_PAUSE),
-            _ => self.flush_at.into_iter().chain(self.routes_at).min(),
+            _ => self.flush_at.into_iter().chain(self.awaited.values().copied().max()).min(),
         }
     }
 
@@ -516,6 +517,7 @@ impl<V: Wire> State<V> {
         }
         if !self.protocol.is_dirty() {
             self.forget_unsent();
+            self.awaited = FlatMap::default();
         } else if self.flush_at.is_none() {
             let now = Instant::now();
             self.flush_at = Some(self.last_flush.map_or(now, |last| (last + BATCH).max(now)));
@@ -529,11 +531,8 @@ impl<V: Wire> State<V> {
         let now = Instant::now();
         // A dirty kind may yield no response: the client reconnected with that content, or NACKed it before.
         let dirty = self.protocol.dirty();
-        let routes_wait = self.protocol.dirty().any(|kind| kind == Kind::Rds)
-            && self.has_static_clusters()
-            && self.protocol.routes_to_an_empty_cluster();
-        self.routes_at = self.routes_at.or(Some(now + ENDPOINTS_WAIT)).filter(|at| routes_wait && *at > now);
-        self.waiting = self.protocol.flush_with(self.routes_at.is_some()).into_iter();
+        let routes_wait = self.await_endpoints(now);
+        self.waiting = self.protocol.flush_with(routes_wait).into_iter();
         if self.waiting.len() > 0 {
             self.last_flush = Some(now);
         }
@@ -550,6 +549,22 @@ impl<V: Wire> State<V> {
         for kind in Kind::ALL.into_iter().filter(|kind| concerned[*kind as usize]) {
             self.note(kind, now);
         }
+    }
+
+    /// Updates the static clusters that due routes wait for. Returns whether they still wait for any.
+    fn await_endpoints(&mut self, now: Instant) -> bool {
+        let before = std::mem::take(&mut self.awaited);
+        if !self.protocol.dirty().any(|kind| kind == Kind::Rds) || !self.has_static_clusters() {
+            return false;
+        }
+        let awaited = FlatMap::from_iter(self.protocol.empty_clusters_of_due_routes().map(|cluster| {
+            let until = before.get(&cluster).copied().unwrap_or(now + ENDPOINTS_WAIT);
+            (cluster, until)
+        }));
+        if awaited.values().any(|until| *until > now) {
+            self.awaited = awaited;
+        }
+        !self.awaited.is_empty()
     }
 
     /// A change that needs no response is not timed, unless the response may be waiting for the client's last answer.

@@ -256,12 +256,11 @@ impl<V: Variant> Stream<V> {
         (!acks.awaits_answer()).then(|| acks.accepted_at().map_or(due, |at| due.max(at + pause)))
     }
 
-    /// Whether a due route would begin to send calls to a cluster that the client has without endpoints.
-    pub(super) fn routes_to_an_empty_cluster(&self) -> bool {
+    /// The clusters that the client has without endpoints, and that due routes would begin to send calls to.
+    pub(super) fn empty_clusters_of_due_routes(&self) -> impl Iterator<Item = String> {
         let [routes, endpoints] = [Kind::Rds, Kind::Eds].map(|kind| &self.kinds[kind as usize].subscription().acks);
-        routes.replacements().any(|(held, due)| {
-            due.routed_clusters().difference(&held.routed_clusters()).any(|cluster| endpoints.lacks_endpoints(cluster))
-        })
+        let added = routes.replacements().flat_map(|(held, due)| &due.routed_clusters() - &held.routed_clusters());
+        added.filter(move |cluster| endpoints.lacks_endpoints(cluster))
     }
 
     /// Refreshes the dirty bit of `kind`. It must be called after every change to that kind's state.

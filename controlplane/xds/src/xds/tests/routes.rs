@@ -75,13 +75,15 @@ async fn routes_are_withheld_until_it_is_known_which_services_have_them() {
     assert!(text(&ads.take(Kind::Rds, &[SHOP]).await).contains(BACKEND));
 }
 
-const STATIC_CLUSTERS: &[&str] = &["a.shop.svc.cluster.local:8080", SHOP];
+const STATIC_CLUSTERS: &[&str] = &["a.shop.svc.cluster.local:8080", "b.shop.svc.cluster.local:8080", SHOP];
 
-/// An Envoy with static clusters for `checkout.shop` and for `a.shop`, which does not exist yet.
+/// An Envoy with static clusters for `checkout.shop` and for `a.shop` and `b.shop`, which do not exist yet.
 async fn static_envoy() -> (Plane, Ads) {
     let plane = Plane::start();
     plane.catalog.publish("checkout.shop", &served(&["10.0.0.1:80"]));
-    plane.catalog.publish("a.shop", &Served::Absent);
+    for service in ["a.shop", "b.shop"] {
+        plane.catalog.publish(service, &Served::Absent);
+    }
     let mut ads = plane.open().await;
     ads.node.as_mut().unwrap().user_agent_name = "envoy".to_owned();
     for (kind, names) in [(Kind::Eds, STATIC_CLUSTERS), (Kind::Rds, &[SHOP])] {
@@ -118,5 +120,23 @@ async fn a_route_waits_a_second_for_a_static_cluster_that_stays_empty_and_its_re
         plane.server.services().replace_routes(&"use1-a".parse().unwrap(), [].into());
         ads.take(Kind::Rds, &[SHOP]).await;
         assert!(began.elapsed() < Duration::from_millis(1100));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_route_that_follows_a_waiting_one_gets_a_wait_of_its_own() {
+    for (is_removed_first, backend) in [(false, "b"), (true, "a")] {
+        let (plane, mut ads) = static_envoy().await;
+        leads_to(&plane, "a");
+        sleep(Duration::from_millis(800)).await;
+        if is_removed_first {
+            plane.server.services().replace_routes(&"use1-a".parse().unwrap(), [].into());
+        }
+        sleep(Duration::from_millis(100)).await;
+        leads_to(&plane, backend);
+        sleep(Duration::from_millis(500)).await;
+        plane.catalog.publish(&format!("{backend}.shop"), &served(&["10.0.0.2:80"]));
+        ads.take(Kind::Eds, STATIC_CLUSTERS).await;
+        assert!(text(&ads.take(Kind::Rds, &[SHOP]).await).contains(&format!("{backend}.shop.svc")));
     }
 }
