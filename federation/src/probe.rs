@@ -141,11 +141,10 @@ mod tests {
     #[tokio::test]
     async fn an_open_port_answers_and_a_closed_one_refuses() {
         let open = TokioNet.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
-        let closed = {
-            let listener = TokioNet.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
-            listener.local_addr().unwrap()
-        };
-        let addresses = vec![open.local_addr().unwrap().to_string(), closed.to_string()];
+        // Bound but not listening, so that no other test's server can take the port.
+        let closed = tokio::net::TcpSocket::new_v4().unwrap();
+        closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let addresses = vec![open.local_addr().unwrap().to_string(), closed.local_addr().unwrap().to_string()];
         let round = round(Arc::new(TokioNet), addresses).await;
         assert_eq!(round, Round { answered: 1, refused: 1, silent: 0 });
     }

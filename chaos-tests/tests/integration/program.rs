@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
+use tokio::net::TcpSocket;
+
 use crate::PROGRAM;
 
 fn chaos(arguments: &[&str]) -> Output {
@@ -46,13 +48,19 @@ fn backend(address: SocketAddr) -> Process {
     backend
 }
 
-fn free_address() -> SocketAddr {
-    std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap()
+/// A loopback port that the kernel gives to no other socket while this one is open. It refuses connections until a server
+/// listens there, which one with `SO_REUSEADDR` may.
+fn reserve_port() -> TcpSocket {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    socket
 }
 
 #[test]
 fn a_backend_ends_when_its_runner_does() {
-    let address = free_address();
+    let port = reserve_port();
+    let address = port.local_addr().unwrap();
     let mut backend = backend(address);
     assert!(TcpStream::connect(address).is_ok());
     drop(backend.0.stdin.take());
@@ -62,7 +70,8 @@ fn a_backend_ends_when_its_runner_does() {
 
 #[test]
 fn a_backend_exits_on_the_finish_command() {
-    let mut backend = backend(free_address());
+    let port = reserve_port();
+    let mut backend = backend(port.local_addr().unwrap());
     backend.0.stdin.as_mut().unwrap().write_all(b"finish\n").unwrap();
     assert!(backend.0.wait().unwrap().success());
 }

@@ -21,6 +21,7 @@ use portolan_topology::service::{Endpoint, EndpointsByZone, Health, LocalService
 use portolan_topology::topology::{Cluster, ControlPlane, Region, Topology};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
+use tokio::net::TcpSocket;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -39,6 +40,15 @@ pub async fn until(limit: Duration, what: &str, condition: impl Fn() -> bool) {
 /// Opens a free port on loopback.
 pub async fn port() -> Box<dyn Listener> {
     TokioNet.listen(([127, 0, 0, 1], 0).into()).await.unwrap()
+}
+
+/// A loopback port that the kernel gives to no other socket while this one is open. It refuses connections until a server
+/// listens there, which one with `SO_REUSEADDR` may.
+pub fn reserve_port() -> TcpSocket {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    socket
 }
 
 pub fn credentials(certificates: &Path, name: &str) -> Arc<Credentials> {
@@ -215,6 +225,7 @@ pub struct Ground {
     pub topology: watch::Sender<Arc<Topology>>,
     pub disks: BTreeMap<ClusterName, MemoryDisk>,
     listeners: BTreeMap<ClusterName, Box<dyn Listener>>,
+    _reserved: Vec<TcpSocket>,
     seed: u64,
 }
 
@@ -222,8 +233,9 @@ impl Ground {
     /// Opens a port for each of `clusters`.
     pub async fn new(clusters: &[&str]) -> Self {
         let (mut ports, mut listeners) = (Vec::new(), BTreeMap::new());
-        for name in clusters {
-            let listener = port().await;
+        let reserved = Vec::from_iter(clusters.iter().map(|_| reserve_port()));
+        for (name, port) in clusters.iter().zip(&reserved) {
+            let listener = TokioNet.listen(port.local_addr().unwrap()).await.unwrap();
             ports.push((*name, listener.local_addr().unwrap().port()));
             listeners.insert(cluster(name), listener);
         }
@@ -231,7 +243,14 @@ impl Ground {
         let certificates = tempfile::tempdir().unwrap();
         certs::dev(certificates.path(), &topology, &[], jiff::Timestamp::now()).unwrap();
         let disks = listeners.keys().map(|name| (name.clone(), MemoryDisk::default())).collect();
-        Self { certificates, topology: watch::Sender::new(Arc::new(topology)), disks, listeners, seed: 0 }
+        Self {
+            certificates,
+            topology: watch::Sender::new(Arc::new(topology)),
+            disks,
+            listeners,
+            _reserved: reserved,
+            seed: 0,
+        }
     }
 
     pub fn certificates(&self) -> &Path {

@@ -14,7 +14,9 @@ use portolan_topology::view::Liveness;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
-use crate::common::{Ground, LIMIT, cluster, credentials, full, local, port, ready_of, service, until, zone};
+use crate::common::{
+    Ground, LIMIT, cluster, credentials, full, local, port, ready_of, reserve_port, service, until, zone,
+};
 
 #[tokio::test]
 async fn two_control_planes_receive_each_others_gossip() {
@@ -127,7 +129,8 @@ async fn a_cluster_that_reaches_us_and_does_not_answer_is_known_for_that() {
     let mut ground = Ground::new(&["a", "b"]).await;
     let right = ground.topology.borrow().clone();
     let mut wrong = Topology::clone(&right);
-    let closed = port().await.local_addr().unwrap();
+    let reserved = reserve_port();
+    let closed = reserved.local_addr().unwrap();
     wrong.regions[1].clusters[0].control_plane.port = closed.port();
     ground.topology.send_replace(Arc::new(wrong));
     let mut a = ground.start("a").await;

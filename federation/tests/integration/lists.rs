@@ -10,7 +10,7 @@ use portolan_topology::service::Health;
 use portolan_topology::view::Liveness;
 use tokio::sync::watch;
 
-use crate::common::{Ground, Member, checkout, checkout_at, cluster, local, port, ready_of, service};
+use crate::common::{Ground, Member, checkout, checkout_at, cluster, local, port, ready_of, reserve_port, service};
 
 const LIST: &str = "lists/a/checkout.shop-8080";
 
@@ -200,7 +200,8 @@ async fn a_silent_cluster_whose_endpoints_refuse_has_failed() {
     let a = ground.start("a").await;
     let mut b = ground.start("b").await;
     want(&b);
-    let closed = port().await.local_addr().unwrap();
+    let reserved = reserve_port();
+    let closed = reserved.local_addr().unwrap();
     a.local.send_replace(checkout_at(&[closed]));
     b.until("the list", |remote| hosts(remote) == (1, 0)).await;
     drop(a);

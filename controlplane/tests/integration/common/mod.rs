@@ -30,6 +30,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::Value;
+use tokio::net::TcpSocket;
 use tokio::process::Command;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -48,32 +49,40 @@ const EDS: &str = "type.googleapis.com/envoy.config.endpoint.v3.ClusterLoadAssig
 pub(crate) struct Site {
     folder: tempfile::TempDir,
     listeners: BTreeMap<String, Box<dyn Listener>>,
+    peer_ports: BTreeMap<&'static str, TcpSocket>,
 }
 
 impl Site {
     /// Clusters `east-a` (zones `e1`, `e2`) and `west-a` (`w1`), whose peer ports are open already.
     pub(crate) async fn new() -> Self {
-        raise_file_limit();
-        let mut listeners = BTreeMap::new();
-        let mut ports = Vec::new();
-        for cluster in ["east-a", "west-a"] {
-            let listener = TokioNet.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
-            ports.push(listener.local_addr().unwrap().port());
-            listeners.insert(cluster.to_owned(), listener);
+        let mut site = Self::with_closed_ports();
+        for (cluster, port) in &site.peer_ports {
+            site.listeners.insert((*cluster).to_owned(), TokioNet.listen(port.local_addr().unwrap()).await.unwrap());
         }
+        site
+    }
+
+    /// For child processes, which open their peer ports themselves.
+    pub(crate) fn with_closed_ports() -> Self {
+        raise_file_limit();
+        let peer_ports = BTreeMap::from(["east-a", "west-a"].map(|cluster| (cluster, reserve_port())));
+        let [east, west] = ["east-a", "west-a"].map(|cluster| peer_ports[cluster].local_addr().unwrap());
         let text = format!(
             "apiVersion: portolan.dev/v1alpha1
 kind: Topology
 metadata: {{name: test}}
 spec:
   regions:
-  - {{name: east, zones: [e1, e2], clusters: [{{name: east-a, controlPlane: {{address: '127.0.0.1:{}', voter: true}}}}]}}
-  - {{name: west, zones: [w1], clusters: [{{name: west-a, controlPlane: {{address: '127.0.0.1:{}'}}}}]}}
+  - {{name: east, zones: [e1, e2], clusters: [{{name: east-a, controlPlane: {{address: '{east}', voter: true}}}}]}}
+  - {{name: west, zones: [w1], clusters: [{{name: west-a, controlPlane: {{address: '{west}'}}}}]}}
   failover: {{east: [{{region: west, weight: 1}}], west: [{{region: east, weight: 1}}]}}
-",
-            ports[0], ports[1]
+"
         );
-        Self { folder: launch::prepare(&text), listeners }
+        Self { folder: launch::prepare(&text), listeners: BTreeMap::new(), peer_ports }
+    }
+
+    pub(crate) fn peer_address(&self, cluster: &str) -> SocketAddr {
+        self.peer_ports[cluster].local_addr().unwrap()
     }
 
     pub(crate) fn path(&self, name: &str) -> std::path::PathBuf {
@@ -120,6 +129,15 @@ endpoints:
         tokio::time::timeout(LIMIT, running.readiness().wait()).await.unwrap();
         running
     }
+}
+
+/// A loopback port that the kernel gives to no other socket while this one is open. It refuses connections until a server
+/// listens there, which one with `SO_REUSEADDR` may.
+fn reserve_port() -> TcpSocket {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    socket
 }
 
 /// On a machine with many cores, the tests that run at once can exceed the usual limit of 1,024 open files. The new

@@ -22,11 +22,9 @@ struct Federation {
 impl Federation {
     /// Starts both clusters. `east-a` is a voter.
     async fn start(west_votes: bool) -> Self {
-        let mut site = Site::new().await;
+        let site = Site::with_closed_ports();
         for (cluster, zone, address) in [(EAST, "e1", "127.0.0.2"), (WEST, "w1", "127.0.0.3")] {
             site.write(cluster, &[(zone, address, true)]);
-            // This closes the peer port that the site has reserved.
-            drop(site.config(cluster));
         }
         let topology = fs::read_to_string(site.path("topology.yaml")).unwrap();
         fs::write(site.path("topology.yaml"), topology.replace("'}}]}", &format!("', voter: {west_votes}}}}}]}}")))
@@ -45,11 +43,10 @@ impl Federation {
     }
 
     fn spawn(&mut self, cluster: &'static str) {
-        let topology = fs::read_to_string(self.site.path("topology.yaml")).unwrap();
-        let peer = topology.split_once(&format!("name: {cluster},")).unwrap().1.split('\'').nth(1).unwrap();
+        let peer = self.site.peer_address(cluster).to_string();
         let _ = fs::remove_file(self.site.path(&format!("data-{cluster}/addresses.json")));
         let mut command = std::process::Command::new(PROGRAM);
-        command.args(launch::serve(cluster, peer)).current_dir(self.site.path("")).env_clear();
+        command.args(launch::serve(cluster, &peer)).current_dir(self.site.path("")).env_clear();
         command.stderr(File::create(self.site.path(&format!("{cluster}.log"))).unwrap());
         self.processes.push((cluster, Process::spawn(&mut command)));
     }
