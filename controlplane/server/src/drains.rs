@@ -15,6 +15,7 @@ use portolan_xds::resources::target::Target;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
+use crate::reconnection::{Clients, Reconnection};
 use crate::summaries::{INTERVAL, Summaries, Summary};
 
 const TOPIC: &str = "drains";
@@ -53,13 +54,14 @@ fn leads_to(catalog: &LiveCatalog, topology: &Topology, cluster: &ClusterName, t
     planned.any(|it| it.share > 0.0 || target.host.is_some())
 }
 
-/// After a restart, measurements are provisional until the clients have `reconnected`.
+/// After a restart, measurements are provisional until this replica's own clients have `reconnected`, to it or another.
 pub(crate) async fn run(
     cluster: ClusterName,
     federation: Arc<Federation>,
     catalog: Arc<LiveCatalog>,
     meter: Arc<DrainMeter>,
     reconnected: Option<Instant>,
+    reconnection: Reconnection,
     slot: watch::Sender<Arc<Measurements>>,
 ) {
     let (exchange, policy) = (federation.exchange(), federation.policy().applied());
@@ -80,8 +82,14 @@ pub(crate) async fn run(
         let unknown: BTreeMap<_, _> = unknown.map(|(key, it)| (key.clone(), it.scope.clone())).collect();
         let leads_to = |target: &Target, scope: &Scope| leads_to(&catalog, &topology, &cluster, target, scope);
         let mut measured = meter.measure(&topology, &cluster, &catalog.networks(), subjects, &reporters, leads_to);
+        let clients = reconnection.clients();
         for (key, measurement) in &mut measured {
-            measurement.provisional |= reconnected.is_some_and(|at| Instant::now() < at);
+            if clients == Clients::Unserved {
+                measurement.unmeasured.add(format!("no replica of {cluster} is ready, so its clients cannot report"));
+            } else {
+                measurement.provisional |=
+                    clients == Clients::Reconnecting || reconnected.is_some_and(|at| Instant::now() < at);
+            }
             if let Some(scope) = unknown.get(key) {
                 measurement.unmeasured.add(format!("the topology of {cluster} lacks {scope}, so it cannot avoid it"));
             }

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::replicas::{REPLICAS, others, publisher};
 use super::script::Fleet;
-use crate::history::{Event, PodState};
+use crate::history::{Event, PodState, SourceFault};
 
 tests![
     every_replica_explains_the_served_plan_also_after_it_missed_the_failure,
@@ -19,6 +19,7 @@ tests![
     pods_that_vanish_while_ready_take_calls_if_nothing_else_can,
     a_prediction_doubts_unknown_capacity_and_a_zone_that_fails_for_another_cluster,
     a_prediction_doubts_the_demand_of_a_cluster_whose_clients_may_be_reconnecting,
+    the_calls_of_a_cluster_are_unknown_until_its_clients_have_had_time_to_reach_a_ready_replica,
     status_shows_what_a_cluster_receives_and_each_drain_until_it_is_restored,
 ];
 
@@ -262,6 +263,47 @@ fn a_prediction_doubts_the_demand_of_a_cluster_whose_clients_may_be_reconnecting
     assert_eq!(doubts(&mut fleet), [["c0 has restarted, and its demand is unknown until its clients reconnect"]; 4]);
     pass(&mut fleet, 145);
     assert_eq!(doubts(&mut fleet), [[""; 0]; 4]);
+}
+
+fn the_calls_of_a_cluster_are_unknown_until_its_clients_have_had_time_to_reach_a_ready_replica() {
+    let mut fleet = Fleet::unwatched(101, 2);
+    fleet.call("c0", PORT);
+    let spec = json!({"scope": {"cluster": "c2"}, "reason": "a test", "over": "0s"});
+    fleet.request("c1", "POST", "/api/v1/drains", &spec.to_string());
+    // The reason of `Drained`, and the others that take the calls of `c0` for unknown.
+    let after = |fleet: &mut Fleet, seconds: u64| {
+        pass(fleet, seconds - 10);
+        fleet.request("c1", "POST", "/api/v1/drill/counts", "{}");
+        pass(fleet, 10);
+        let [drain, prediction, traffic, counts] =
+            ["policies/Drain/cluster-c2", "what-if?lose=region=r0", "dashboard/measured", "drill/counts"]
+                .map(|path| fleet.get("c1", &format!("/api/v1/{path}")));
+        let drained = drain["status"]["conditions"].as_array().unwrap().iter().find(|it| it["type"] == "Drained");
+        let is_old = |it: &Value| it["record"]["second"].as_f64().unwrap() < counts["now"].as_f64().unwrap() - 10.0;
+        let found = [
+            drained.unwrap()["reason"].as_str(),
+            prediction.to_string().contains("c0 has restarted").then_some("what-if"),
+            (traffic["unmeasured"] == json!(["c0"])).then_some("dashboard"),
+            counts["replicas"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .filter(|it| it["cluster"] == "c0")
+                .all(is_old)
+                .then_some("drill"),
+        ];
+        Vec::from_iter(found.into_iter().flatten()).join(" ")
+    };
+    assert_eq!(after(&mut fleet, 30), "Drained");
+
+    fleet.apply(&Event::Source { cluster: 0, fault: SourceFault::Stale });
+    fleet.restart("c0-0");
+    assert_eq!(after(&mut fleet, 170), "Drained", "its clients can use the other replica");
+    fleet.restart("c0-1");
+    assert_eq!(after(&mut fleet, 170), "NotMeasured what-if dashboard drill");
+    fleet.apply(&Event::Heal);
+    assert_eq!(after(&mut fleet, 60), "Measuring what-if dashboard");
+    assert_eq!(after(&mut fleet, 110), "Drained");
 }
 
 fn status_shows_what_a_cluster_receives_and_each_drain_until_it_is_restored() {

@@ -26,6 +26,7 @@ use self::meter::Meter;
 use self::model::{AddedErrors, ClusterLoad, LoadSummary};
 use self::watch::Watch;
 use crate::feedback::Feedback;
+use crate::reconnection::Reconnection;
 use crate::summaries::{INTERVAL, Summaries, Summary};
 
 /// The topic in the exchange, and its only key.
@@ -50,10 +51,11 @@ impl DrillLoads {
         federation: Arc<Federation>,
         loads: Arc<LoadStore>,
         feedback: Feedback,
+        reconnection: Reconnection,
     ) -> Self {
         let (latest, counter) = (Arc::<Latest>::default(), Counter::new(cluster.clone(), node, federation.clone()));
         let _tasks = [
-            tasks::spawn("drill counter", counter.clone().run(feedback.clone())),
+            tasks::spawn("drill counter", counter.clone().run(feedback.clone(), reconnection)),
             tasks::spawn("drill reporter", run(cluster, federation, loads, feedback, latest.clone())),
         ];
         Self { latest, counter, _tasks }

@@ -279,14 +279,15 @@ impl Pipeline {
         };
         let _networks_task = networks::start(networks, net, disk);
         let drain_meter = Arc::new(DrainMeter::new(xds.subscribers().clone()));
-        let reconnected = last_run.map(reconnection::deadline);
+        let reconnection = Reconnection::start(federation.exchange().clone(), readiness.clone(), last_run);
         let (measured, measurements) = watch::channel(Arc::default());
         let measuring = crate::drains::run(
             cluster.clone(),
             federation.clone(),
             catalog.clone(),
             drain_meter.clone(),
-            reconnected,
+            last_run.map(reconnection::deadline),
+            reconnection.clone(),
             measured,
         );
         let routes = crate::admin::remote_routes::gossip(federation.exchange().clone(), xds.services().diverted());
@@ -305,7 +306,7 @@ impl Pipeline {
         };
         Self {
             _rollout_tasks: judge.start(policy.clone(), feedback.clone()),
-            reconnection: Reconnection::start(federation.exchange().clone(), reconnected),
+            reconnection,
             cluster,
             node,
             inputs,

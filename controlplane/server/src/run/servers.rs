@@ -71,6 +71,7 @@ pub(super) async fn start(
             pipeline.federation.clone(),
             loads.clone(),
             pipeline.feedback.clone(),
+            pipeline.reconnection.clone(),
         ),
         forbidden: pipeline.forbidden.clone(),
         federation: pipeline.federation.clone(),

@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use self::flows::{Flow, Flows, Row};
 use self::history::{History, Sample, keep_busiest};
+use crate::reconnection::Clients;
 
 /// The topic in which replicas share their calls by service.
 const SERVICES: &str = "traffic-by-service";
@@ -28,7 +29,7 @@ const KEY: &str = "all";
 #[derive(Serialize, Deserialize)]
 struct Totals {
     rows: Vec<Row>,
-    /// Whether a replica, or some small flows, are missing.
+    /// Whether a replica, some clients or some small flows are missing.
     partial: bool,
 }
 
@@ -44,6 +45,7 @@ pub(crate) struct Meter<'a> {
     pub(crate) cluster: &'a ClusterName,
     pub(crate) federation: &'a Federation,
     pub(crate) loads: &'a LoadStore,
+    pub(crate) clients: Clients,
 }
 
 impl Meter<'_> {
@@ -63,10 +65,10 @@ impl Meter<'_> {
         replicas.map(|replica| parse(shared.get(&replica.name, topic).filter(|_| replica.reachable)?)).collect()
     }
 
-    /// Adds the other replicas' calls, and returns whether one is missing.
+    /// Adds the other replicas' calls, and returns whether any calls are missing.
     fn add_replicas(&self, flows: &mut Flows) -> bool {
         let others = self.others(TRAFFIC);
-        let partial = others.iter().any(Option::is_none);
+        let partial = self.clients != Clients::Connected || others.iter().any(Option::is_none);
         others.into_iter().flatten().for_each(|rows| flows.add_rows(rows, None));
         partial
     }

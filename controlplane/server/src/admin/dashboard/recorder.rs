@@ -29,7 +29,12 @@ impl Recorded {
 }
 
 pub(super) fn meter(admin: &Admin) -> Meter<'_> {
-    Meter { cluster: &admin.cluster, federation: &admin.federation, loads: &admin.loads }
+    Meter {
+        cluster: &admin.cluster,
+        federation: &admin.federation,
+        loads: &admin.loads,
+        clients: admin.reconnection.clients(),
+    }
 }
 
 pub(crate) async fn record(admin: Arc<Admin>) {

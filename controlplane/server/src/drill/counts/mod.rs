@@ -23,6 +23,7 @@ use self::ledger::Ledger;
 use self::model::{Counts, Record, ReplicaCounts, Request};
 use super::watch::Watch;
 use crate::feedback::Feedback;
+use crate::reconnection::{Clients, Reconnection};
 
 /// The topics. Each key is the name of a replica.
 const REQUESTS: &str = "drill-requests";
@@ -100,7 +101,7 @@ impl Counter {
         (!leases.is_empty()).then(|| leases.into_iter().flat_map(|lease| lease.services).collect())
     }
 
-    pub(crate) async fn run(self: Arc<Self>, feedback: Feedback) {
+    pub(crate) async fn run(self: Arc<Self>, feedback: Feedback, reconnection: Reconnection) {
         let mut counting: Option<(i64, Ledger, Watch)> = None;
         loop {
             // All replicas end their seconds together.
@@ -127,20 +128,19 @@ impl Counter {
             } else {
                 None
             };
-            self.publish(record);
+            // A record without calls would show that none has failed.
+            self.publish(record.filter(|_| reconnection.clients() != Clients::Unserved), counting.is_some());
         }
     }
 
-    fn publish(&self, record: Option<Vec<u8>>) {
+    fn publish(&self, record: Option<Vec<u8>>, is_counting: bool) {
         match record {
             Some(record) => self.own.lock().insert(COUNTS, record.into()),
             None => self.own.lock().remove(COUNTS),
         };
         for topic in [REQUESTS, COUNTS] {
-            let own = self.own(topic);
+            self.federation.exchange().share(topic, self.own(topic));
             // When counting ends, the last entries of the other replicas must not stay in gossip.
-            let is_counting = self.own.lock().contains_key(COUNTS);
-            self.federation.exchange().share(topic, own);
             self.federation.exchange().gossip(topic, if is_counting { self.local(topic) } else { Entries::new() });
         }
     }

@@ -1,5 +1,5 @@
 # Drained: a cluster's only replica restarts, and its source lists nothing. Its client does not reconnect, and keeps calling a Pod in the
-# drained cluster. The wait for clients to reconnect ends regardless, so the drain is reported as complete.
+# drained cluster. The drain must not be reported as complete.
 seed: 367533
 clusters:
   - {"region":0,"replicas":1,"voter":true,"network":0}
