@@ -1,4 +1,4 @@
-# CallsSucceed: a zone fails in two clusters on different networks, and a replica is cut off. Later, 5% of a client's calls fail for over 2 s.
+# CallsSucceed: a zone fails in two clusters on different networks. One tests its part while the gateway of the other does, which fails 5% of the calls for over 2 s.
 seed: 367588
 clusters:
   - {"region":0,"replicas":1,"voter":true,"network":0}
