@@ -8,11 +8,11 @@ use portolan_topology::names::{ClusterName, Locality, NodeName, ServiceId};
 use portolan_topology::view::Liveness;
 use serde::{Deserialize, Serialize};
 
-/// The topic in the exchange. Its keys are positions in the list, so that one change resends one incident.
-const TOPIC: &str = "incidents";
+/// The topic of each of the [`Lists`]. Its keys are positions in the list, so that one change resends one incident.
+const TOPICS: [&str; 2] = ["incidents", "missing-names"];
 /// The topic of stalls, by replica. It is separate because the task that lists the other incidents may be stalled too.
 const STALLS: &str = "stalls";
-/// The most incidents that a cluster gossips, and the longest message in characters.
+/// The most incidents in a list that is gossiped, and the longest message in characters.
 pub const MAX_INCIDENTS: usize = 10;
 const MAX_MESSAGE: usize = 300;
 
@@ -22,6 +22,9 @@ pub const SOURCE_STALE: &str = "source_stale";
 pub const STALLED: &str = "stalled";
 /// The kind of a name whose calls suddenly fail.
 pub const ERRORS_RISING: &str = "errors_rising";
+
+/// A cluster's faults, and its missing names. One client can subscribe to thousands of those, so each list has its own limit.
+pub type Lists = [Vec<Incident>; 2];
 
 /// Something that is going wrong in a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,10 +70,12 @@ impl Incident {
 }
 
 /// Replaces this cluster's incidents. The most severe come first.
-pub fn gossip(exchange: &Exchange, incidents: &[Incident]) {
+pub fn gossip(exchange: &Exchange, lists: &Lists) {
     let record =
         |(position, it): (usize, &Incident)| Some((position.to_string(), Bytes::from(serde_json::to_vec(it).ok()?)));
-    exchange.gossip(TOPIC, incidents.iter().take(MAX_INCIDENTS).enumerate().filter_map(record).collect());
+    for (topic, list) in TOPICS.into_iter().zip(lists) {
+        exchange.gossip(topic, list.iter().take(MAX_INCIDENTS).enumerate().filter_map(record).collect());
+    }
 }
 
 /// Replaces the stall of this replica, `node`, and gossips it with those of the cluster's other replicas.
@@ -92,7 +97,7 @@ pub fn of_replicas(exchange: &Exchange, cluster: &ClusterName) -> Vec<Incident> 
 pub fn elsewhere(exchange: &Exchange, remote: &Remote) -> Vec<Incident> {
     let records = exchange.records().borrow().clone();
     let is_heard = |name| remote.clusters.get(name).is_some_and(|it| it.liveness == Liveness::Fresh);
-    let all = records.topic(STALLS).chain(records.topic(TOPIC));
+    let all = [STALLS].into_iter().chain(TOPICS).flat_map(|topic| records.topic(topic));
     all.filter(|(name, _)| is_heard(*name)).flat_map(|(name, entries)| read(name, entries)).collect()
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
-use portolan_core::incidents::{self, Incident, MAX_INCIDENTS, SOURCE_STALE};
+use portolan_core::incidents::{self, Incident, Lists, MAX_INCIDENTS, SOURCE_STALE};
 use portolan_federation::clock;
 use portolan_federation::remote_state::Remote;
 use portolan_topology::estimate::PathState;
@@ -35,7 +35,7 @@ pub(super) async fn run(admin: Arc<Admin>) {
         let (now, before) = (admin.policy.now(), std::mem::take(&mut began));
         let mut all = admin.own_incidents(group_by_destination);
         shorten(&mut all);
-        for incident in &mut all {
+        for incident in all.iter_mut().flatten() {
             // A message starts with its subject, and its figures change.
             let key = (incident.kind.clone(), incident.message.split(' ').next().map(str::to_owned));
             incident.since = *began.entry(key.clone()).or_insert(before.get(&key).copied().unwrap_or(now));
@@ -77,7 +77,7 @@ impl Admin {
     /// The incidents of this cluster, without a limit, and those that the others gossip.
     pub(super) fn all_incidents(&self) -> Vec<Incident> {
         let others = self.catalog.with_inputs(|inputs| self.incidents_elsewhere(&inputs.remote));
-        [self.own_incidents(group_by_service), others].concat()
+        self.own_incidents(group_by_service).into_iter().flatten().chain(others).collect()
     }
 
     /// Those that other replicas and clusters report.
@@ -87,7 +87,7 @@ impl Admin {
     }
 
     /// Most severe first.
-    fn own_incidents(&self, group: fn(Group<'_>) -> Vec<Group<'_>>) -> Vec<Incident> {
+    fn own_incidents(&self, group: fn(Group<'_>) -> Vec<Group<'_>>) -> Lists {
         let (source, paths) = (self.source_status.borrow().clone(), self.feedback.paths.borrow().clone());
         let is_silent = source.silent_since.is_some_and(|since| clock::now().duration_since(since) >= SILENCE);
         let stale = is_silent.then(|| format!("{} is unreachable, so its endpoints may be outdated", source.source));
@@ -95,8 +95,7 @@ impl Admin {
         let paths = paths.iter().filter(|it| is_incident(it));
         let now = self.policy.now();
         let missing = self.gateways.borrow().missing_backends();
-        let missing = missing.iter().map(|message| Incident::new(self.cluster.clone(), BACKEND_MISSING, message, now));
-        list(&self.cluster, stale, problems, group(paths.collect()), now).into_iter().chain(missing).collect()
+        list(&self.cluster, stale, problems, group(paths.collect()), &missing, now)
     }
 }
 
@@ -105,8 +104,9 @@ fn list(
     stale_source: Option<String>,
     problems: Vec<Problem>,
     paths: Vec<Group<'_>>,
+    missing_backends: &[String],
     now: Timestamp,
-) -> Vec<Incident> {
+) -> Lists {
     let incident = |kind: &str, message: &str| Incident::new(cluster.clone(), kind, message, now);
     let of_problem = |Problem { kind, message, .. }| {
         let mut incident = incident(&kind, &message);
@@ -126,15 +126,18 @@ fn list(
     let [problems, absent] = [problems, absent].map(|all| all.into_iter().map(of_problem));
     // Predictions depend on the first, so it is never cut off.
     let stale_source = stale_source.map(|message| incident(SOURCE_STALE, &message));
-    stale_source.into_iter().chain(problems).chain(paths.into_iter().filter_map(of_paths)).chain(absent).collect()
+    let faults = stale_source.into_iter().chain(problems).chain(paths.into_iter().filter_map(of_paths));
+    let backends = missing_backends.iter().map(|message| incident(BACKEND_MISSING, message));
+    [faults.collect(), backends.chain(absent).collect()]
 }
 
 /// Cuts `all` to what is gossiped.
-fn shorten(all: &mut Vec<Incident>) {
-    if all.len() > MAX_INCIDENTS {
-        all.truncate(MAX_INCIDENTS);
-        let last = &mut all[MAX_INCIDENTS - 1];
-        *last = Incident::new(last.cluster.clone(), MORE, "it has more incidents than it gossips", last.since);
+fn shorten(all: &mut Lists) {
+    for (list, subject) in all.iter_mut().zip(["incidents", "missing names"]).filter(|it| it.0.len() > MAX_INCIDENTS) {
+        list.truncate(MAX_INCIDENTS);
+        let last = &mut list[MAX_INCIDENTS - 1];
+        *last =
+            Incident::new(last.cluster.clone(), MORE, &format!("it has more {subject} than it gossips"), last.since);
     }
 }
 
@@ -143,20 +146,32 @@ mod tests {
     use super::*;
     use crate::admin::model::Severity;
 
-    #[test]
-    fn missing_names_displace_nothing_and_a_long_list_says_that_it_is_cut() {
+    /// The kinds that are gossiped for a stale source, a missing backend, and so many failing and missing names.
+    fn gossiped(failing: usize, missing: usize) -> Vec<String> {
         let problem = |kind: &str, message| Problem {
             kind: kind.to_owned(),
             severity: Severity::Error,
             message,
             fix: String::new(),
         };
-        let missing = (0..10_000).map(|n| problem("no_endpoints", format!("a{n}.shop does not exist, and clients")));
-        let outages = missing.chain([problem("errors_rising", "z.shop fails".to_owned())]).collect();
-        let mut found = list(&"a".parse().unwrap(), Some("silent".to_owned()), outages, Vec::new(), Timestamp::MIN);
+        let missing = (0..missing).map(|n| problem("no_endpoints", format!("a{n}.shop does not exist, and clients")));
+        let failing = (0..failing).map(|n| problem("errors_rising", format!("z{n}.shop fails")));
+        let (cluster, outages) = ("a".parse().unwrap(), missing.chain(failing).collect());
+        let mut found =
+            list(&cluster, Some("silent".to_owned()), outages, Vec::new(), &[String::new()], Timestamp::MIN);
         shorten(&mut found);
-        let kinds = Vec::from_iter(found.iter().map(|it| it.kind.as_str()));
-        assert_eq!(kinds[..3], [SOURCE_STALE, "errors_rising", "no_endpoints"]);
-        assert_eq!((kinds.len(), kinds.last()), (MAX_INCIDENTS, Some(&MORE)));
+        found.into_iter().flatten().map(|it| it.kind).collect()
+    }
+
+    #[test]
+    fn missing_names_displace_nothing_and_a_long_list_says_that_it_is_cut() {
+        let kinds = gossiped(1, 10_000);
+        assert_eq!(kinds[..4], [SOURCE_STALE, "errors_rising", BACKEND_MISSING, "no_endpoints"]);
+        assert_eq!(kinds[1 + MAX_INCIDENTS..], [MORE]);
+    }
+
+    #[test]
+    fn other_incidents_do_not_displace_a_missing_name() {
+        assert_eq!(gossiped(100, 1)[MAX_INCIDENTS - 1..], [MORE, BACKEND_MISSING, "no_endpoints"]);
     }
 }
