@@ -1,4 +1,4 @@
-# CallsSucceed: a route changes while the source is empty, which then works for a second and turns stale. The old share of calls to a missing canary fails.
+# CallsSucceed: a route changes while the source is empty. The source is then valid for a second, between two scans, so the old route stays.
 seed: 369038
 clusters:
   - {"region":0,"replicas":1,"voter":true,"network":0,"one_zone":true}

@@ -172,17 +172,10 @@ fn is_avoided(locality: &Locality, stable: &Plan, limited: &BTreeSet<Locality>) 
     stable.priorities.iter().flatten().filter(|it| it.locality == *locality && it.ready > 0).any(|it| {
         // A limit can lapse while a drain leaves no calls to test the path.
         let has_left = it.share == 0.0 && siblings().any(|to| to.share > 0.0 && to.tier >= it.tier);
-        let is_passed_over = is_drained(it) && (has_left || limited.contains(locality));
-        ((is_limited(it) && !has_its_part(it, stable)) || is_passed_over) && it.share < cluster / 2.0
+        // Without a limit, it is full only because its tier lacks pods.
+        let is_held_back = limited.contains(locality) && (is_limited(it) || is_drained(it));
+        (is_held_back || (is_drained(it) && has_left)) && it.share < cluster / 2.0
     })
-}
-
-/// Whether `entry` has most of its part of the calls that nearer tiers leave, and is full only because its tier spills.
-fn has_its_part(entry: &PlannedLocality, plan: &Plan) -> bool {
-    let left: f64 = in_use(plan).filter(|it| it.tier >= entry.tier).map(|it| it.share).sum();
-    let peers = in_use(plan).filter(|it| it.tier == entry.tier && it.locality != entry.locality);
-    let part = f64::from(entry.total) / peers.chain([entry]).map(|it| f64::from(it.total)).sum::<f64>();
-    in_use(plan).any(|it| it.tier > entry.tier) && entry.share > part * left / 2.0
 }
 
 /// Whether a fault keeps its share down.

@@ -187,6 +187,15 @@ fn a_canary_keeps_a_healthy_zone_while_its_region_is_short_of_pods() {
 }
 
 #[test]
+fn a_canary_keeps_a_healthy_zone_while_most_of_its_region_is_drained() {
+    let main: Zones<'_> = &[("e1", &["10.0.0.1:80", "10.0.0.2:80!"]), ("e2", &["10.0.0.3:80"])];
+    let mut world = world(main, &[("e2", &["10.0.1.1:80"])]);
+    world.remote("east-b", "main.shop", &[("e2", &["10.1.0.1:80", "10.1.0.2:80", "10.1.0.3:80"])]);
+    drain(&mut world, "cluster=east-b".parse().unwrap(), 100, START);
+    assert_eq!(canary(&mut world)[0], "0 e2/east-a 81% 10.0.1.1:80");
+}
+
+#[test]
 fn a_canary_fails_back_on_the_ramp_although_only_one_backend_runs_in_the_next_cluster() {
     for wider in ["main.shop", "next.shop"] {
         let set = |world: &mut World, [main, next]: [&str; 2]| {

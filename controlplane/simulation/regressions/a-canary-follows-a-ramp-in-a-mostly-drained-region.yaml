@@ -1,4 +1,4 @@
-# Ramp: a zone is drained over 120 s, under a route with a canary. After 40 s it still gets 76% of a client's calls.
+# Ramp: most of a region is drained, so its last other zone is full. The canary must still use that zone when its own is drained.
 seed: 369393
 clusters:
   - {"region":0,"replicas":1,"voter":true,"network":0}
