@@ -1,4 +1,4 @@
-# WhatIf: an ingress gateway's cluster loses its pods, and only the canary runs elsewhere. The prediction sends calls there, but the client is served nothing.
+# WhatIf: only an ingress gateway calls a service, and ignores its route. The prediction still estimates calls to that route's canary.
 seed: 369434
 clusters:
   - {"region":0,"replicas":1,"voter":true,"network":0}
