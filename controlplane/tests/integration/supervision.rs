@@ -242,10 +242,13 @@ async fn a_full_disk_neither_stops_the_start_nor_stalls_updates() {
 }
 
 /// The stalled control plane sets the test's duration: by the time it fails `/livez`, the other faults are older.
-#[tokio::test(flavor = "multi_thread", worker_threads = 8)]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_a_stalled_stage_fails_liveness() {
+    // Every task that needs the stalled catalog blocks a worker, and with it the tasks that yielded there. So that control
+    // plane shares no runtime with the others or with the test's timeouts, and has more workers than such tasks.
+    let blocked = Builder::new_multi_thread().worker_threads(32).enable_all().build().unwrap();
     // Like the watchdog of `portolan serve`: wakes an idle worker, in case the blocked one was polling sockets and timers.
-    let (runtime, (_watchdog, stopped)) = (tokio::runtime::Handle::current(), mpsc::channel::<()>());
+    let (runtime, (_watchdog, stopped)) = (blocked.handle().clone(), mpsc::channel::<()>());
     std::thread::spawn(move || {
         while stopped.recv_timeout(Duration::from_millis(200)) == Err(mpsc::RecvTimeoutError::Timeout) {
             runtime.spawn(async {});
@@ -278,7 +281,9 @@ async fn only_a_stalled_stage_fails_liveness() {
     // The catalog cannot replace an answer while a reader holds it.
     let mut site = Site::new().await;
     site.write("east-a", &[("e1", "127.10.0.1", true)]);
-    let (stalled, west) = (site.start("east-a").await, site.start("west-a").await);
+    let stalled = blocked.spawn(start(site.config("east-a"), Arc::new(MemoryDisk::default()))).await.unwrap().unwrap();
+    timeout(LIMIT, stalled.readiness().wait()).await.unwrap();
+    let west = site.start("west-a").await;
     let locality = serde_json::json!({"region": "east", "zone": "e1", "cluster": "east-a"});
     let (service, locality) = ("a.shop".parse().unwrap(), serde_json::from_value(locality).unwrap());
     let query = Query { service, port: PortRef::First, scope: NameScope::Federation, client: locality };
@@ -308,4 +313,5 @@ async fn only_a_stalled_stage_fails_liveness() {
     for running in [stalled, west, hung_disk, no_api_server] {
         timeout(LIMIT, running.run_until(async {})).await.unwrap().unwrap();
     }
+    blocked.shutdown_background();
 }
