@@ -3,7 +3,7 @@
 use std::future::pending;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
@@ -177,6 +177,8 @@ struct FaultyDisk {
     gate: RwLock<()>,
     full: &'static [&'static str],
     writes: AtomicUsize,
+    /// Whether the catalog has had to wait for `gate`.
+    has_hung: AtomicBool,
 }
 
 impl Disk for FaultyDisk {
@@ -186,6 +188,8 @@ impl Disk for FaultyDisk {
 
     fn write(&self, record: &str, bytes: &[u8]) -> io::Result<()> {
         self.writes.fetch_add(usize::from(record == "plans"), Ordering::Relaxed);
+        let is_of_catalog = record.starts_with("plans") || record.starts_with("services");
+        self.has_hung.fetch_or(is_of_catalog && self.gate.is_locked_exclusive(), Ordering::Relaxed);
         drop(self.gate.read());
         if self.full.contains(&record) {
             Err(io::ErrorKind::StorageFull.into())
@@ -267,9 +271,8 @@ async fn only_a_stalled_stage_fails_liveness() {
         let _gate = hanging.gate.write();
         wait();
     });
-    let writes = disk.writes.load(Ordering::Relaxed);
     serves_a_change(&disk_site, &mut client, "127.10.0.2").await;
-    until(POLL_LIMIT, "a write of plans hangs", async || disk.writes.load(Ordering::Relaxed) > writes).await;
+    until(POLL_LIMIT, "a write of the catalog hangs", async || disk.has_hung.load(Ordering::Relaxed)).await;
 
     let mut kube_site = Site::new().await;
     let silent = TokioNet.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
