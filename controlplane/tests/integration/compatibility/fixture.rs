@@ -5,8 +5,13 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
+use envoy_types::pb::envoy::config::core::v3::{Locality, Node};
+use envoy_types::pb::envoy::config::endpoint::v3::{ClusterStats, UpstreamLocalityStats};
+use envoy_types::pb::envoy::service::load_stats::v3::load_reporting_service_client::LoadReportingServiceClient;
+use envoy_types::pb::envoy::service::load_stats::v3::{LoadStatsRequest, LoadStatsResponse};
 use portolan_controlplane::config::{Config, PlaintextPort};
 use portolan_controlplane::publishing::PublisherFrom;
 use portolan_controlplane::{Running, StartError};
@@ -19,6 +24,9 @@ use rand::rngs::StdRng;
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::sync::watch;
+use tokio_stream::StreamExt as _;
+use tokio_stream::wrappers::IntervalStream;
+use tonic::Streaming;
 
 use super::commands::Command;
 use crate::common::wait::{until, until_json};
@@ -125,6 +133,25 @@ impl Fixture {
         until_json(&running, "/api/v1/status", "west-a is unreachable", |it| it["unreachable"].is_object()).await;
         (running, client)
     }
+}
+
+/// Reports 100 calls a second from `e1` to the west, as the recorded client did. The saved demand lasts only 20 s.
+pub(crate) async fn keep_calling(running: &Running) -> Streaming<LoadStatsResponse> {
+    let west = UpstreamLocalityStats {
+        locality: Some(Locality { region: "west".into(), zone: "w1".into(), sub_zone: "west-a".into() }),
+        total_issued_requests: 100,
+        total_successful_requests: 100,
+        ..Default::default()
+    };
+    let second =
+        ClusterStats { cluster_name: "a.shop:8080".into(), upstream_locality_stats: vec![west], ..Default::default() };
+    let report = LoadStatsRequest { node: None, cluster_stats: vec![second] };
+    let reports = IntervalStream::new(tokio::time::interval(Duration::from_secs(1))).map(move |_| report.clone());
+    let locality = Some(Locality { zone: "e1".into(), ..Locality::default() });
+    let node = Some(Node { id: "test".into(), locality, ..Node::default() });
+    let first = tokio_stream::once(LoadStatsRequest { node, cluster_stats: Vec::new() });
+    let mut service = LoadReportingServiceClient::connect(format!("http://{}", running.addresses().xds)).await.unwrap();
+    service.stream_load_stats(first.chain(reports)).await.unwrap().into_inner()
 }
 
 /// Dials nothing, because the test does not own the recorded ports. Probes of the recorded backends succeed.

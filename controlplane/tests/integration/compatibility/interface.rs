@@ -4,7 +4,7 @@ use portolan_controlplane::admin::model::{Extended, Extension, Status};
 use regex::Regex;
 use serde_json::Value;
 
-use super::fixture::{Fixture, RELEASES, interface, keys, recorded, repository};
+use super::fixture::{Fixture, RELEASES, interface, keep_calling, keys, recorded, repository};
 use crate::common::wait::poll;
 use crate::common::{LIMIT, PROGRAM, call};
 
@@ -20,6 +20,7 @@ async fn routes_keep_their_status_codes_and_keys() {
     for release in RELEASES {
         let fixture = Fixture::unpack(release);
         let (running, _client) = fixture.as_recorded().await;
+        let _calls = keep_calling(&running).await;
         for route in interface(release).routes {
             let response = call(&running, &route.method, &route.path, &route.body).await;
             assert_eq!(response.status(), route.status, "{} {}: {}", route.method, route.path, response.body());
@@ -48,6 +49,7 @@ async fn metrics_keep_their_names_types_and_labels() {
     for release in RELEASES {
         let fixture = Fixture::unpack(release);
         let (running, _client) = fixture.as_recorded().await;
+        let _calls = keep_calling(&running).await;
         let pattern = |series: &str| {
             let labeled = any_value.replace_all(&regex::escape(series), r#"="[^"]*"$1"#).into_owned();
             Regex::new(&format!("(?m)^{labeled}( |$)")).unwrap()
