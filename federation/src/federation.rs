@@ -100,6 +100,7 @@ pub struct Federation {
     demand: watch::Receiver<Arc<Demand>>,
     nacked: watch::Receiver<u32>,
     caught_up: watch::Receiver<bool>,
+    other_publisher: watch::Receiver<Option<bool>>,
     inbound: Inbound,
     rights: policy::Rights,
     progress: Progress,
@@ -245,6 +246,13 @@ impl Federation {
         }
     }
 
+    /// Whether another process publishes for this cluster, or once did. `None` until a replica or another cluster has told.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn other_publisher(&self) -> watch::Receiver<Option<bool>> {
+        self.other_publisher.clone()
+    }
+
     /// Returns once this replica is not its cluster's publisher.
     pub async fn stepped_down(&self) {
         self.shared.replicas.stepped_down().await;
@@ -387,6 +395,7 @@ pub async fn start_with(
     let outputs = &coordinator.outputs;
     let (demand, nacked, needs) = (outputs.demand.subscribe(), outputs.nacked.subscribe(), outputs.needs.subscribe());
     let (caught_up, hosts) = (outputs.caught_up.subscribe(), outputs.hosts.subscribe());
+    let other_publisher = outputs.other_publisher.subscribe();
     let origin = origin_of(&topology.borrow(), &shared.cluster);
     let lists = ListService::new(shared.clone(), outputs.published.subscribe(), origin);
 
@@ -452,6 +461,7 @@ pub async fn start_with(
         demand,
         nacked,
         caught_up,
+        other_publisher,
         inbound,
         rights,
         progress,

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::replicas::{REPLICAS, others, publisher};
 use super::script::Fleet;
-use crate::history::{Event, PodState, SourceFault};
+use crate::history::{Event, PodState, SourceFault, Stop};
 
 tests![
     every_replica_explains_the_served_plan_also_after_it_missed_the_failure,
@@ -20,6 +20,7 @@ tests![
     a_prediction_doubts_unknown_capacity_and_a_zone_that_fails_for_another_cluster,
     a_prediction_doubts_the_demand_of_a_cluster_whose_clients_may_be_reconnecting,
     the_calls_of_a_cluster_are_unknown_until_its_clients_have_had_time_to_reach_a_ready_replica,
+    a_cluster_that_has_lost_its_disks_waits_for_its_clients,
     status_shows_what_a_cluster_receives_and_each_drain_until_it_is_restored,
 ];
 
@@ -304,6 +305,27 @@ fn the_calls_of_a_cluster_are_unknown_until_its_clients_have_had_time_to_reach_a
     fleet.apply(&Event::Heal);
     assert_eq!(after(&mut fleet, 60), "Measuring what-if dashboard");
     assert_eq!(after(&mut fleet, 110), "Drained");
+}
+
+fn a_cluster_that_has_lost_its_disks_waits_for_its_clients() {
+    for replicas in [1, 2] {
+        let mut fleet = Fleet::unwatched(102, replicas);
+        let spec = json!({"scope": {"cluster": "c2"}, "reason": "a test", "over": "0s"});
+        fleet.request("c1", "POST", "/api/v1/drains", &spec.to_string());
+        let after = |fleet: &mut Fleet, seconds| {
+            pass(fleet, seconds);
+            let drain = fleet.get("c1", "/api/v1/policies/Drain/cluster-c2");
+            let drained = drain["status"]["conditions"].as_array().unwrap().iter().find(|it| it["type"] == "Drained");
+            drained.unwrap()["reason"].clone()
+        };
+        assert_eq!(after(&mut fleet, 15), "Drained", "a first start has no clients to wait for");
+
+        (0..replicas).for_each(|replica| {
+            fleet.apply(&Event::Restart { cluster: 0, replica, how: Stop::Wiped, seconds: 60 });
+        });
+        assert_eq!(after(&mut fleet, 100), "Measuring", "{replicas} replicas");
+        assert_eq!(after(&mut fleet, 125), "Drained", "{replicas} replicas");
+    }
 }
 
 fn status_shows_what_a_cluster_receives_and_each_drain_until_it_is_restored() {

@@ -107,6 +107,8 @@ pub(crate) struct Outputs {
     pub(crate) needs: watch::Sender<Arc<Needs>>,
     /// Turns true once, see [`crate::Federation::caught_up`].
     pub(crate) caught_up: watch::Sender<bool>,
+    /// See [`crate::Federation::other_publisher`].
+    pub(crate) other_publisher: watch::Sender<Option<bool>>,
 }
 
 /// Connects the state machines to each other, the network and the disk.
@@ -200,6 +202,7 @@ impl Coordinator {
             if !self.merger.has_changed() && !self.lists.has_changed() {
                 snapshot_at = None;
                 self.check_caught_up();
+                self.check_first_publisher();
             } else {
                 snapshot_at.get_or_insert_with(|| Instant::now() + BATCH);
             }

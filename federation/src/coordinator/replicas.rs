@@ -25,6 +25,9 @@ impl Coordinator {
 
     /// Handles a report, from a peer or a replica, of a publisher of this cluster.
     pub(super) fn remembered(&mut self, publisher: proto::Publisher) {
+        if publisher.epoch > 0 && !(self.role.is_publisher() && publisher == self.role.newest()) {
+            self.outputs.other_publisher.send_if_modified(|known| known.replace(true) != Some(true));
+        }
         if let Some(transition) = self.role.heard(publisher, Instant::now(), self.rng.random()) {
             tracing::info!(epoch = publisher.epoch, "learned of a newer publisher epoch for this cluster");
             self.writes.epoch_unsaved = true;
@@ -145,6 +148,15 @@ impl Coordinator {
         };
         if !*self.outputs.caught_up.borrow() && (self.role.is_publisher() || follows()) {
             self.outputs.caught_up.send_replace(true);
+        }
+    }
+
+    /// Another cluster names the last publisher that it knows as soon as it is connected.
+    pub(super) fn check_first_publisher(&self) {
+        let others = self.detector.states();
+        let is_told = || others.is_empty() || others.keys().any(|cluster| self.detector.is_fresh(cluster));
+        if self.outputs.other_publisher.borrow().is_none() && is_told() {
+            self.outputs.other_publisher.send_replace(Some(false));
         }
     }
 

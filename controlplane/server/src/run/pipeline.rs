@@ -279,7 +279,7 @@ impl Pipeline {
         };
         let _networks_task = networks::start(networks, net, disk);
         let drain_meter = Arc::new(DrainMeter::new(xds.subscribers().clone()));
-        let reconnection = Reconnection::start(federation.exchange().clone(), readiness.clone(), last_run);
+        let reconnection = Reconnection::start(&federation, readiness.clone(), last_run);
         let (measured, measurements) = watch::channel(Arc::default());
         let measuring = crate::drains::run(
             cluster.clone(),
