@@ -22,6 +22,9 @@ pub const SOURCE_STALE: &str = "source_stale";
 pub const STALLED: &str = "stalled";
 /// The kind of a name whose calls suddenly fail.
 pub const ERRORS_RISING: &str = "errors_rising";
+/// The kind of the last entry of a list that is too long, and its message in each of the [`Lists`].
+const MORE: &str = "more";
+const CUT: [&str; 2] = ["it has more incidents than it gossips", "it has more missing names than it gossips"];
 
 /// A cluster's faults, and its missing names. One client can subscribe to thousands of those, so each list has its own limit.
 pub type Lists = [Vec<Incident>; 2];
@@ -61,11 +64,21 @@ impl Incident {
         self.locality.as_ref().is_some_and(|it| it == locality || (it.zone.is_none() && it.cluster == locality.cluster))
     }
 
-    /// Whether calls to `service` may fail in `locality` because of it.
+    /// Whether calls to `service` may fail in `locality` because of it. The faults that were cut from a list may be anywhere.
     pub(crate) fn affects(&self, service: &ServiceId, locality: &Locality) -> bool {
         let is_there =
             self.cluster == locality.cluster && [STALLED, SOURCE_STALE, ERRORS_RISING].contains(&&*self.kind);
-        (is_there || self.is_at(locality)) && self.service.as_ref().is_none_or(|it| it == service)
+        let is_cut = self.kind == MORE && self.message == CUT[0];
+        (is_there || is_cut || self.is_at(locality)) && self.service.as_ref().is_none_or(|it| it == service)
+    }
+}
+
+/// Cuts `all` to what is gossiped.
+pub fn shorten(all: &mut Lists) {
+    for (list, message) in all.iter_mut().zip(CUT).filter(|it| it.0.len() > MAX_INCIDENTS) {
+        list.truncate(MAX_INCIDENTS);
+        let last = &mut list[MAX_INCIDENTS - 1];
+        *last = Incident::new(last.cluster.clone(), MORE, message, last.since);
     }
 }
 
@@ -138,5 +151,20 @@ mod tests {
         let incidents = Vec::from_iter(read(&"sender".parse().unwrap(), &entries));
         assert_eq!((incidents.len(), incidents[0].cluster.as_str()), (MAX_INCIDENTS, "sender"));
         assert_eq!(incidents[0].message, format!("[2J{}", "é".repeat(MAX_MESSAGE - 3)));
+    }
+
+    #[test]
+    fn a_fault_that_is_cut_from_its_list_still_counts_and_a_missing_name_does_not() {
+        let (cluster, region): (ClusterName, _) = ("a".parse().unwrap(), "r".parse().unwrap());
+        let locality = Locality { region, zone: None, cluster: cluster.clone() };
+        let service = |n: usize| format!("s{n}.shop").parse::<ServiceId>().unwrap();
+        let counts = |list: usize, kind| {
+            let incident = Incident::new(cluster.clone(), kind, "", Timestamp::UNIX_EPOCH);
+            let mut all = Lists::default();
+            all[list].extend((0..=MAX_INCIDENTS).map(|n| Incident { service: Some(service(n)), ..incident.clone() }));
+            shorten(&mut all);
+            all.iter().flatten().any(|it| it.affects(&service(MAX_INCIDENTS), &locality))
+        };
+        assert_eq!([counts(0, ERRORS_RISING), counts(1, "no_endpoints")], [true, false]);
     }
 }

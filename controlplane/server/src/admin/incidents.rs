@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
-use portolan_core::incidents::{self, Incident, Lists, MAX_INCIDENTS, SOURCE_STALE};
+use portolan_core::incidents::{self, Incident, Lists, SOURCE_STALE};
 use portolan_federation::clock;
 use portolan_federation::remote_state::Remote;
 use portolan_topology::estimate::PathState;
@@ -26,15 +26,13 @@ const LASTING_MS: u64 = 5_000;
 const PATH_AVOIDED: &str = "path_avoided";
 const PATH_UNHEALTHY: &str = "path_unhealthy";
 const BACKEND_MISSING: &str = "backend_missing";
-/// The kind of the last entry of a list that is too long.
-const MORE: &str = "more";
 
 pub(super) async fn run(admin: Arc<Admin>) {
     let mut began = BTreeMap::new();
     loop {
         let (now, before) = (admin.policy.now(), std::mem::take(&mut began));
         let mut all = admin.own_incidents(group_by_destination);
-        shorten(&mut all);
+        incidents::shorten(&mut all);
         for incident in all.iter_mut().flatten() {
             // A message starts with its subject, and its figures change.
             let key = (incident.kind.clone(), incident.message.split(' ').next().map(str::to_owned));
@@ -131,18 +129,10 @@ fn list(
     [faults.collect(), backends.chain(absent).collect()]
 }
 
-/// Cuts `all` to what is gossiped.
-fn shorten(all: &mut Lists) {
-    for (list, subject) in all.iter_mut().zip(["incidents", "missing names"]).filter(|it| it.0.len() > MAX_INCIDENTS) {
-        list.truncate(MAX_INCIDENTS);
-        let last = &mut list[MAX_INCIDENTS - 1];
-        *last =
-            Incident::new(last.cluster.clone(), MORE, &format!("it has more {subject} than it gossips"), last.since);
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use portolan_core::incidents::MAX_INCIDENTS;
+
     use super::*;
     use crate::admin::model::Severity;
 
@@ -159,7 +149,7 @@ mod tests {
         let (cluster, outages) = ("a".parse().unwrap(), missing.chain(failing).collect());
         let mut found =
             list(&cluster, Some("silent".to_owned()), outages, Vec::new(), &[String::new()], Timestamp::MIN);
-        shorten(&mut found);
+        incidents::shorten(&mut found);
         found.into_iter().flatten().map(|it| it.kind).collect()
     }
 
@@ -167,11 +157,11 @@ mod tests {
     fn missing_names_displace_nothing_and_a_long_list_says_that_it_is_cut() {
         let kinds = gossiped(1, 10_000);
         assert_eq!(kinds[..4], [SOURCE_STALE, "errors_rising", BACKEND_MISSING, "no_endpoints"]);
-        assert_eq!(kinds[1 + MAX_INCIDENTS..], [MORE]);
+        assert_eq!(kinds[1 + MAX_INCIDENTS..], ["more"]);
     }
 
     #[test]
     fn other_incidents_do_not_displace_a_missing_name() {
-        assert_eq!(gossiped(100, 1)[MAX_INCIDENTS - 1..], [MORE, BACKEND_MISSING, "no_endpoints"]);
+        assert_eq!(gossiped(100, 1)[MAX_INCIDENTS - 1..], ["more", BACKEND_MISSING, "no_endpoints"]);
     }
 }
