@@ -368,6 +368,19 @@ fn status_lists_unhealthy_paths_up_to_a_limit() {
 }
 
 #[test]
+fn status_limits_the_paths_of_other_clusters_and_keeps_their_other_incidents() {
+    let since = "2026-01-01T00:00:00Z";
+    let incident = |kind, to| json!({"cluster": "usw2-a", "kind": kind, "message": "", "since": since, "locality": to});
+    let path = incident("path_avoided", json!({"region": "us-east", "zone": "a", "cluster": "use1-a"}));
+    let mut status = json!(a_status());
+    status["incidents"] = std::iter::repeat_n(path, 23).chain([incident("source_stale", json!(null))]).collect();
+    let text = |wide| super::status(&serde_json::from_value(status.clone()).unwrap(), wide);
+    assert_eq!([false, true].map(|wide| text(wide).matches("reports path_avoided").count()), [20, 23]);
+    assert!(text(false).contains("! other clusters report 3 more paths. Next: portolan status -o wide\n"));
+    assert!(text(false).contains("reports source_stale"));
+}
+
+#[test]
 fn status_gives_a_zone_verdict_one_line() {
     let mut paths: Vec<_> = (1..=30).map(|port| degraded(port, "a", "b")).collect();
     for (number, path) in paths.iter_mut().enumerate().skip(1) {

@@ -78,12 +78,22 @@ pub(crate) fn all_notes(status: &Status, extension: &Extension, wide: bool) -> V
     let overrides = extension.overrides.iter().map(|it| Note::incident(format!("local override in {it}")));
     let listed = extension.problems.iter().filter(|it| !is_outage(&it.kind));
     let listed = listed.map(|it| Note { is_advice: it.severity == Severity::Warning, ..Note::incident(problem(it)) });
-    let elsewhere = extension.incidents.iter().filter(|it| !is_outage(&it.kind)).map(|it| Note::incident(incident(it)));
+    let elsewhere = incidents_elsewhere(extension, wide).into_iter().map(Note::incident);
     let rollouts = extension.rollouts.iter().filter(|it| it.is_running()).map(RolloutShown::progress);
     let drains = rollouts.chain(extension.drains.iter().map(drain)).chain(overloads(extension)).map(Note::incident);
     let problems = listed.chain(path_notes(extension, wide)).chain(elsewhere).chain(drains).chain(overrides);
     let problems = problems.chain(notes(status, extension)).chain(blind_spots(extension).map(Note::advice));
     problems.chain(service_notes(extension, wide).into_iter().map(Note::advice)).collect()
+}
+
+/// Those that are no outages. Every cluster with clients reports a failing zone, so the paths have a limit.
+fn incidents_elsewhere(extension: &Extension, wide: bool) -> Vec<String> {
+    let all = extension.incidents.iter().filter(|it| !is_outage(&it.kind));
+    let (paths, others): (Vec<_>, Vec<_>) = all.partition(|it| it.locality.is_some());
+    let listed = if wide { paths.len() } else { paths.len().min(MAX_PATHS) };
+    let more = (listed < paths.len())
+        .then(|| format!("other clusters report {} more paths. Next: portolan status -o wide", paths.len() - listed));
+    others.into_iter().chain(paths.into_iter().take(listed)).map(incident).chain(more).collect()
 }
 
 fn drain(CurrentDrain { scope, services, phase, percent, reason, .. }: &CurrentDrain) -> String {
