@@ -93,6 +93,11 @@ impl Counts {
         self.duration().min(8.0 * self.latency())
     }
 
+    /// A lower estimate of that. It is too low with more than about 20 calls in progress.
+    pub(super) fn surely_without_streams(self) -> f64 {
+        self.duration().min(3.0 * self.latency())
+    }
+
     /// Without the failures of calls that began earlier. After a share falls, those are too many for the calls left.
     pub(super) fn at_best(self) -> Self {
         let failed = self.failed.min(self.issued - self.succeeded()).max(0.0);

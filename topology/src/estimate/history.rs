@@ -162,12 +162,15 @@ impl History {
 
     /// Moves all but the last `seconds` into the baseline.
     pub(super) fn learn_before(&mut self, seconds: usize) {
-        let older: Vec<_> = self.window.drain(..self.window.len().saturating_sub(seconds)).collect();
-        // Slowness may have begun before it showed, or come in bursts.
-        let usual = (self.baseline.tally + older.iter().map(Second::calls).sum()).latency();
-        let is_usual =
-            |calls: &Counts| calls.of(Signal::Latency).0 < LATENCY_RATIO * usual * calls.issued + IN_PROGRESS_GAP;
-        older.iter().map(Second::calls).filter(is_usual).for_each(|calls| self.baseline.learn(calls));
+        Vec::from_iter(self.calm_seconds(seconds)).into_iter().for_each(|calls| self.baseline.learn(calls));
+        self.window.drain(..self.window.len().saturating_sub(seconds));
+    }
+
+    /// The seconds before the last `seconds`, except slow ones. Slowness may have begun before it showed, or come in bursts.
+    fn calm_seconds(&self, seconds: usize) -> impl Iterator<Item = Counts> {
+        let older = self.window.iter().take(self.window.len().saturating_sub(seconds)).map(Second::calls);
+        let usual = (self.baseline.tally + older.clone().sum()).latency();
+        older.filter(move |calls| calls.of(Signal::Latency).0 < LATENCY_RATIO * usual * calls.issued + IN_PROGRESS_GAP)
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -193,9 +196,14 @@ impl History {
         self.baseline.completed(self.window.iter().rev().skip(seconds).map(|it| it.calls()).sum(), prior)
     }
 
+    /// The same without slow seconds.
+    pub(super) fn calm_before(&self, seconds: usize, prior: Counts) -> Counts {
+        self.baseline.completed(self.calm_seconds(seconds).sum(), prior)
+    }
+
     /// Finds the second since which calls differ most clearly from all before, if they are worse and still are. An `ongoing`
-    /// symptom outlasts a single good second, and so does slowness that `recurs`.
-    pub(super) fn symptom(&self, prior: Counts, ongoing: bool, recurs: bool) -> Option<Symptom> {
+    /// symptom outlasts a single good second, and so does slowness that `recurs`. Other slowness must be `persistent`.
+    pub(super) fn symptom(&self, prior: Counts, ongoing: bool, recurs: bool, persistent: usize) -> Option<Symptom> {
         let current = self.last(PERSISTENT);
         if !ongoing && current.failed == 0.0 && current.of(Signal::Latency).0 < IN_PROGRESS_GAP * PERSISTENT as f64 {
             return None;
@@ -216,7 +224,7 @@ impl History {
                 let symptom = Symptom { calls, seconds, comparison: calls.against(*before, signal) };
                 let holds = || match signal {
                     Signal::Errors => symptom.shows_in(current) > if ongoing { -DECISION } else { 0.0 },
-                    Signal::Latency => self.is_slow(&symptom, *before, ongoing || recurs),
+                    Signal::Latency => self.is_slow(&symptom, *before, ongoing || recurs, persistent),
                 };
                 (symptom.comparison.is_worse(needed) && holds()).then_some(symptom)
             });
@@ -227,15 +235,16 @@ impl History {
 
     /// One report may catch a burst, so most of the last seconds must be slow. More calls are also in progress when more are
     /// made, so their whole duration must have risen too.
-    fn is_slow(&self, symptom: &Symptom, before: Counts, ongoing: bool) -> bool {
+    fn is_slow(&self, symptom: &Symptom, before: Counts, ongoing: bool, persistent: usize) -> bool {
+        let (reports, needed) = if ongoing { (PERSISTENT, 1) } else { (persistent, persistent - 1) };
         // The number of streams drifts by several times its usual distance from its minimum, or by its own noise.
         let usual = symptom.comparison.reference;
         let rise = before.duration().clamp(LATENCY_RATIO * usual, LATENCY_RATIO.powi(2) * usual);
-        let slow = self.window.iter().rev().take(PERSISTENT).filter(|it| {
+        let slow = self.window.iter().rev().take(reports).filter(|it| {
             let (open, issued) = it.calls().of(Signal::Latency);
             open >= issued * usual + IN_PROGRESS_GAP.max(issued * rise).max(HINT * it.calls().held.sqrt())
         });
         let longer = symptom.calls.duration() - before.duration() >= symptom.comparison.excess() / 2.0;
-        symptom.seconds >= PERSISTENT && (ongoing || longer) && slow.count() >= if ongoing { 1 } else { PERSISTENT - 1 }
+        symptom.seconds >= PERSISTENT && (ongoing || longer) && slow.count() >= needed
     }
 }

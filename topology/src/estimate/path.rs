@@ -215,7 +215,7 @@ impl Path {
 
     /// Compares the recent calls with the baseline.
     pub(super) fn examine(&mut self, prior: Counts, now: Duration) {
-        self.bursts = self.bursts.after(self.latest(now), || self.usual(prior), now);
+        self.bursts = self.bursts.after(self.latest(now), || self.history.calm_before(self.unusual(), prior), now);
         let recurs = self.bursts.recur(now);
         self.suspect.take_if(|it| (it.fails() || !recurs) && self.history.forget_if_ended(&it.symptom));
         // The newest second lacks the callers that have yet to report, and those may be the ones that succeed.
@@ -225,7 +225,7 @@ impl Path {
         };
         let symptom = self
             .history
-            .symptom(prior, self.suspect.is_some(), recurs)
+            .symptom(prior, self.suspect.is_some(), recurs, self.bursts.persistent())
             .filter(|it| self.suspect.is_some() || !is_mix(it));
         if let Some(symptom) = symptom.filter(|_| !self.is_troubled()) {
             self.history.learn_before(symptom.seconds + 1);
@@ -311,7 +311,12 @@ impl Path {
 
     /// Its calls before any trouble, completed by `prior` if they are too few.
     pub(super) fn usual(&self, prior: Counts) -> Counts {
-        self.history.before(if self.is_troubled() { usize::MAX } else { PERSISTENT }, prior)
+        self.history.before(self.unusual(), prior)
+    }
+
+    /// How many of its last seconds may be unusual.
+    fn unusual(&self) -> usize {
+        if self.is_troubled() { usize::MAX } else { PERSISTENT }
     }
 
     /// Whether far more calls are in progress than usual: the first sign that packets are dropped.

@@ -199,14 +199,15 @@ impl Recovery<'_> {
     }
 
     /// The signal that is tested, its level on a healthy path, and on one that is still bad. Errors elsewhere lower the
-    /// standard only if they last. A slow path needs only to have become faster.
+    /// standard only if they last. A slow path needs only to have become faster, or to be as fast as the others.
     fn hypotheses(&self, path: &Path, avoided: &Avoided) -> (Signal, f64, f64) {
         let gap = match avoided.evidence {
             Evidence::Latency { seconds, .. } if avoided.is_slow() => {
                 let (part, speedup) = if avoided.is_unconfirmed() { (0.75, 3.0) } else { (1.0, 2.5) };
                 let usual = path.usual(Counts::default()).without_streams().min(self.elsewhere(path).duration());
                 let bad = (part * seconds).max(3.0 * usual.min(seconds / 2.0));
-                return (Signal::Latency, bad / speedup, bad);
+                let others = self.others_since(Duration::ZERO).surely_without_streams();
+                return (Signal::Latency, (bad / speedup).max(others), bad.max(LATENCY_RATIO * others));
             }
             Evidence::Errors { ratio, reference } if !avoided.overloaded => (ratio - reference) / (1.0 - reference),
             _ => WORST_GAP,
@@ -274,6 +275,10 @@ impl Recovery<'_> {
             // A long queue fails calls until it has drained.
             let is_draining = avoided.overloaded && self.scope.now < path.settled + LASTING;
             return (!(is_draining && self.scope.are_queued(self.to, run))).then_some(Finding::Faulty);
+        }
+        // The next burst may still come.
+        if signal == Signal::Latency && path.bursts.recur(self.scope.now) {
+            return None;
         }
         // A symptom that does not show again within seconds had another cause.
         let spent = self.scope.now.saturating_sub(path.settled).div_duration_f64(2 * LASTING).min(1.0);

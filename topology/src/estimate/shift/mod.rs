@@ -69,6 +69,9 @@ pub(super) struct Shift {
     /// Whether other paths have had the symptom without getting its calls, which no overload explains.
     pub(super) is_shared: bool,
     open: OpenCalls,
+    /// While slowness recurs, the usual duration of the origins' calls, with those below their callers' minimums.
+    #[serde(default)]
+    usual: f64,
     /// Whether the origins' calls have queued, and those of them that had not carried such a load before.
     pub(super) queued: bool,
     pub(super) overloaded: BTreeSet<Locality>,
@@ -193,13 +196,18 @@ impl Shift {
         self.signal() == Signal::Latency && self.origins(paths).iter().any(recurs)
     }
 
-    /// Whether the symptom cannot have ended by itself as the calls left: most calls had errors, all callers had
-    /// errors that were no timeouts, or a burst came again while the receivers clearly did better.
-    pub(super) fn needs_no_test(&self, paths: &PathMap, now: Duration) -> bool {
+    /// Whether that slowness has come again during the trial.
+    fn has_recurred(&self, paths: &PathMap, now: Duration) -> bool {
         let has_recurred = |path: &&Path| path.bursts.recur(now) && path.bursts.has_begun(self.trial_began);
+        self.signal() == Signal::Latency && self.origins(paths).iter().any(has_recurred)
+    }
+
+    /// Whether the symptom cannot have ended by itself as the calls left: most calls had errors, all callers had
+    /// errors that were no timeouts, or a burst came again while the receivers did better.
+    pub(super) fn needs_no_test(&self, paths: &PathMap, now: Duration) -> bool {
         match self.signal() {
             Signal::Errors => !(self.is_partial || self.queued) || self.symptom.calls.mostly_fail(),
-            _ => self.compared.is_some_and(|it| it.is_worse(DECISION)) && self.origins(paths).iter().any(has_recurred),
+            _ => self.compared.is_some_and(|it| it.is_worse(HINT)) && self.has_recurred(paths, now),
         }
     }
 

@@ -62,7 +62,9 @@ impl Shift {
     pub(super) fn resembles(&self, here: Counts, calls: Counts) -> f64 {
         let Comparison { signal, reference, .. } = self.symptom.comparison;
         let bad = (here + self.symptom.calls.scaled(1.0 / self.symptom.seconds as f64)).level(signal);
-        calls.favors(signal, reference, bad)
+        // A trial is too small to keep calls below its callers' minimums. In a long one, that would pass for slowness.
+        let usual = (self.usual - (calls.duration() - calls.latency())).min(bad / 3.0);
+        calls.favors(signal, reference.max(usual), bad)
     }
 
     /// Whether a sampled path seems to do better than the origins, although its calls are too few to tell.

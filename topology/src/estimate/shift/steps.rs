@@ -48,7 +48,8 @@ impl Shift {
         let would_show = self.steps > 0 || self.resembles(here, spared) <= -2.0 * DECISION;
         let is_tie = would_show && !here.against(there, self.signal()).is_worse(HINT / 2.0);
         let periods = 3 - u32::from(is_tie) - u32::from(self.steps > 0 && self.signal() == Signal::Errors);
-        let is_overdue = measured >= if there.issued < SUSPICION { PATIENCE } else { LASTING * periods };
+        let is_sparse = there.issued < SUSPICION || self.has_recurred(field.paths, now);
+        let is_overdue = measured >= if is_sparse { PATIENCE } else { LASTING * periods };
         if self.follow_symptom(here, field) {
             return None;
         }

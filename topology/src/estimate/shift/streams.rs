@@ -93,7 +93,7 @@ impl Shift {
         let before: Counts = origins.iter().map(|it| it.usual(Counts::default())).sum();
         let latest: Counts = origins.iter().map(|it| it.latest(now)).sum();
         // Calls of the usual latency leave with the share in either case.
-        let latency = before.duration().min(3.0 * before.latency()).min((there.open + 1.0) / there.issued);
+        let latency = before.surely_without_streams().min((there.open + 1.0) / there.issued);
         let fast = latency * field.rate * whole;
         let (open, noise) = (latest.open + (1.0 - kept) * fast, LEAST_NOISE + kept * fast);
         if self.open.whole == whole && now <= self.open.counted + LASTING {

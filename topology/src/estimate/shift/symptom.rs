@@ -73,6 +73,8 @@ impl Shift {
         let origins = self.origins(field.paths);
         // The longest bursts of slowness outlast the deadline.
         let recurs = self.recurs(field.paths, field.scope.now);
+        let usual: Counts = origins.iter().filter(|_| recurs).map(|path| path.usual(Counts::default())).sum();
+        self.usual = usual.without_streams();
         let failing = origins.iter().filter(|_| self.signal() == Signal::Latency).find_map(|path| path.errors());
         let failing = failing.filter(|symptom| !recurs || symptom.calls.mostly_fail());
         let recent: Counts = origins.iter().map(|path| path.history.last(2)).sum();

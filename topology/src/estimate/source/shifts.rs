@@ -185,6 +185,9 @@ impl Paths {
             if end == End::Streams {
                 path.callers.hold_open_calls();
             }
+            if matches!(end, End::Cured | End::Followed | End::Streams) && now > *since + 2 * LASTING {
+                path.bursts.adopt();
+            }
             let learns = relieved && shift.overloaded.contains(to);
             findings.relieved.extend(learns.then(|| to.clone()));
             if relieved {

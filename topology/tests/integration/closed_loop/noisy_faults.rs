@@ -105,6 +105,18 @@ fn the_zone_stalls_and_some_calls_time_out() {
     });
 }
 
+/// A caller with a fixed period always has one call open, which passes for a stream. A trial's share is too small for that.
+#[test]
+fn the_zone_loses_the_packets_of_a_paced_caller() {
+    let stayed = Vec::from_iter((0..100).filter(|seed| {
+        let mut run = lagging(World::standard(100.0, *seed));
+        (run.world.latency, run.world.callers[0].paced) = (0.012, true);
+        run.run(60.0).run_with(85.0, |run| run.world.zones[0].fault.delay = run.world.random.retransmissions());
+        run.fraction(90.0..145.0, |calls| calls.by_zone[0]) > 0.4
+    }));
+    assert!(stayed.len() <= 6, "{stayed:?}");
+}
+
 /// The next zone's sample is under one call a second, so the time varies widely.
 #[test]
 fn the_zone_stays_slow_after_all_were() {
@@ -129,6 +141,19 @@ fn calls_return_to_a_slow_zone_whose_cache_has_gone_cold() {
         expect!(run, run.run(100.0).fraction(120.0..130.0, |calls| calls.by_zone[0]), >= 0.33);
         Ok(())
     });
+}
+
+/// The neighbor slows too gradually to be left. Each test of the zone has a small sample, and may fail by chance.
+#[test]
+fn calls_return_to_a_slow_zone_once_its_neighbor_is_as_slow() {
+    let avoided = Vec::from_iter((0..10).filter(|seed| {
+        let mut run = lagging(World::standard(100.0, *seed));
+        run.run(40.0).world.zones[0].fault.delay = 0.1;
+        assert!(run.run(60.0).fraction(70.0..100.0, |calls| calls.by_zone[0]) <= 0.1, "{}", run.story());
+        run.run_with(1800.0, |run| run.world.zones[1].fault.delay += 0.1 * DT / 1800.0);
+        most_since(run.run(600.0), 1900.0, 1) < 1.0
+    }));
+    assert!(avoided.len() <= 2, "{avoided:?}");
 }
 
 #[test]

@@ -195,6 +195,35 @@ fn pods_everywhere_pause_for_garbage_collection() {
     });
 }
 
+/// The fraction of the calls that leave their zone in the second ten minutes, while every zone has such a `delay` in each step.
+fn moved_by_bursts(rate: f64, is_shared: bool, delay: fn(&mut Random) -> f64) -> f64 {
+    let moved = (0..10).map(|seed| {
+        let mut run = Run::new(World::standard(rate, seed));
+        run.world.lagging = true;
+        run.run_with(1200.0, |run| {
+            let World { zones, random, .. } = &mut run.world;
+            let shared = delay(random);
+            zones.iter_mut().for_each(|zone| zone.fault.delay = if is_shared { shared } else { delay(random) });
+        });
+        1.0 - run.fraction(600.0..1200.0, |calls| calls.by_zone[0])
+    });
+    moved.sum::<f64>() / 10.0
+}
+
+/// Batches, or pauses that are shorter than the deadline.
+#[test]
+fn bursts_of_slow_calls_in_every_zone_become_usual() {
+    let pauses = |random: &mut Random| if random.unit() < 0.04 { 0.1 } else { 0.0 };
+    let moved = [
+        moved_by_bursts(100.0, true, pauses),
+        moved_by_bursts(500.0, false, pauses),
+        moved_by_bursts(100.0, true, Random::retransmissions),
+        moved_by_bursts(100.0, false, Random::retransmissions),
+    ];
+    println!("{moved:.4?} of the calls left their zone");
+    assert!(moved.iter().zip([0.005, 0.03, 0.01, 0.2]).all(|(moved, most)| *moved <= most), "{moved:?}");
+}
+
 /// A service with 5 to 2,000 calls a second in each of two zones, from callers with their own methods. The last two
 /// callers are a job and a tenant.
 fn random_service(random: &mut Random, seed: u64) -> (World, f64) {

@@ -24,6 +24,12 @@ impl Random {
         (self.unit() * end as f64) as usize
     }
 
+    /// The seconds that 10% packet loss adds to the calls of one report. At 100 calls a second, grpcio then has 3 calls open at
+    /// the median, and 12 or more in one report of eight.
+    pub fn retransmissions(&mut self) -> f64 {
+        0.028 * (-self.unit().ln()).powf(1.7)
+    }
+
     fn normal(&mut self, mean: f64, variance: f64) -> u64 {
         let z = (-2.0 * self.unit().ln()).sqrt() * (std::f64::consts::TAU * self.unit()).cos();
         (mean + z * variance.sqrt()).round().max(0.0) as u64

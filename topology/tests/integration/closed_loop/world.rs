@@ -99,6 +99,8 @@ impl Method {
 pub struct Caller {
     pub zone: usize,
     pub rate: f64,
+    /// Whether it calls at a fixed period, so that about as many calls are in progress at each report.
+    pub paced: bool,
     /// The fraction of its calls that fail wherever they go.
     pub errors: f64,
     /// The fraction of its calls that are streams, and their mean length in seconds.
@@ -286,6 +288,7 @@ impl World {
         let caller = || Caller {
             zone,
             rate,
+            paced: false,
             errors: 0.0,
             streams: (0.0, 0.0),
             reported: false,
@@ -465,7 +468,8 @@ impl World {
         let succeeding = method.part * share * expected;
         let round_trip = self.round_trips[self.zones[self.callers[index].zone].region][self.zones[to].region];
         let (random, caller) = (&mut self.random, &mut self.callers[index]);
-        let started = random.poisson(caller.attempts() * method.part * share * DT);
+        let (paced, mean) = (caller.paced, caller.attempts() * method.part * share * DT);
+        let started = if paced { (mean + random.unit()) as u64 } else { random.poisson(mean) };
         calls.started += started;
         calls.by_zone[to] += started;
         let flow = &mut caller.flows[to];
@@ -477,7 +481,8 @@ impl World {
         flow.sample.issued += started;
         flow.sample.in_progress += started;
         let mut end = |random: &mut Random, count: u64, seconds: f64, succeeded: bool| {
-            let later = random.binomial(count, (seconds / DT).fract());
+            let part = (seconds / DT).fract();
+            let later = if paced { (count as f64 * part + random.unit()) as u64 } else { random.binomial(count, part) };
             for (steps, count) in [(0, count - later), (1, later)].into_iter().filter(|(_, count)| *count > 0) {
                 let ending = flow.ending.entry(step + (seconds / DT) as u64 + steps).or_default();
                 *(if succeeded { &mut ending.0 } else { &mut ending.1 }) += count;
