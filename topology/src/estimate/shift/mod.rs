@@ -45,7 +45,7 @@ const LEAST_SAMPLE: f64 = 1.0;
 pub(super) struct Shift {
     /// What started it, at the worst that was seen.
     pub(super) symptom: Symptom,
-    began: Duration,
+    pub(super) began: Duration,
     /// Since when each origin has had it.
     pub(super) origins: FlatMap<Locality, Duration>,
     pub(super) sampled: FlatMap<Locality, Sampled>,

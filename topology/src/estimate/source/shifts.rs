@@ -206,8 +206,9 @@ impl Paths {
             End::Cured if relieved || !shift.sampled.is_empty() => return,
             End::Left | End::Void => return,
             End::Cured | End::Followed => {
-                // A receiver that fails too may have seemed well by chance. A tie costs little, and is tried again.
-                let has_moved_in_vain = shift.steps > 0 && (relapses > 0 || is_cured || shift.is_partial);
+                // In a short shift, a receiver that fails too may have seemed well by chance. A tie costs little, and is tried again.
+                let is_long = now >= shift.began + 3 * LASTING;
+                let has_moved_in_vain = shift.steps > 0 && (relapses > 0 || is_cured || shift.is_partial || is_long);
                 count > 3 || (!shift.queued && (has_moved_in_vain || (relapses > 0 && !shift.is_shared)))
             }
             End::Streams => relapses > 0,

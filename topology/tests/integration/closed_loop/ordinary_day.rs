@@ -264,6 +264,7 @@ fn disturbances_in_a_row_keep_no_calls_away() {
         (90845, "a shared stall beside streams"),
         (90925, "streams, shared errors, and more streams"),
         (111344, "shared errors during a shift for streams"),
+        (150398, "a quota that takes long to follow its calls"),
     ] {
         let (.., [_, long]) = day(seed, |run| run);
         assert!(long.is_none(), "{what}{}", long.unwrap());
